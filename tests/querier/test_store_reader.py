@@ -600,11 +600,12 @@ async def test_metadata_is_filtered_before_lines_are_fetched(bucket, reader):
     assert (stats.block_rows, stats.rows_filtered) == (10, 390)
 
 
-async def test_row_groups_that_are_pruned_are_not_fetched(bucket, reader, monkeypatch):
-    """This includes a pruned row group that lies between two needed row groups.
-
-    Unused columns are different: one request may span them.
-    """
+@pytest.mark.parametrize(("request_bytes", "ranges"), [(16_000, 4), (500_000, 1)])
+async def test_gap_is_fetched_only_if_it_costs_less_than_a_request(
+    bucket, reader, monkeypatch, request_bytes, ranges
+):
+    """The gaps are pruned row groups in one query, and unused columns in the other."""
+    monkeypatch.setattr(StoreReader, "request_bytes", request_bytes)
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 500)
     batch, rng = entries(1_000), np.random.default_rng(1)
     lines = pa.array([rng.bytes(100).hex() for _ in range(4_000)], pa.large_string())
@@ -617,8 +618,8 @@ async def test_row_groups_that_are_pruned_are_not_fetched(bucket, reader, monkey
         for each in (wanted, whole)
     ]
 
-    assert [task.split()[3] for task in some.listed] == ["ranges=4"]
-    assert [task.split()[3] for task in every.listed] == ["ranges=1"]
+    assert [task.split()[3] for task in some.listed] == [f"ranges={ranges}"]
+    assert (every.listed[0].split()[3] == "ranges=1") == (ranges == 1)
 
 
 async def test_a_search_without_hits_soon_stops_splitting_its_tasks(
@@ -744,6 +745,7 @@ async def test_entries_of_one_timestamp_keep_their_order_across_tasks(
 async def test_query_with_a_limit_reads_more_row_groups_if_fewer_lines_match(
     bucket, reader, monkeypatch, forward, stage, share_max
 ):
+    monkeypatch.setattr(StoreReader, "request_bytes", 0)  # the pack is tiny
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 50)
     bucket.flush(entries(2_000))
     span = {"start_ns": NOW + 100 * S, "end_ns": NOW + 1_900 * S}

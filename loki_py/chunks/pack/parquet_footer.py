@@ -130,11 +130,6 @@ class ParquetFooter:
         rows = self.rows[row_groups].tolist()
         return Excerpt(columns, [self._text] * len(rows), rows, chunks)
 
-    def starts_of(self, row_groups: Rows) -> list[int]:
-        """Return where these row groups begin in the file."""
-        starts: list[int] = self._chunks[row_groups, 0, 0].tolist()
-        return starts
-
 
 class Excerpt(NamedTuple):
     """Some column chunks of a file; see `ParquetFooter.excerpt`.

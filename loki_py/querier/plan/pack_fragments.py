@@ -4,7 +4,6 @@ from bisect import bisect
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
-from itertools import groupby
 from typing import Any, NamedTuple, Protocol, TypeVar
 
 import numpy as np
@@ -32,21 +31,6 @@ from loki_py.scan.spec import Columns, ReadStats
 
 T = TypeVar("T")
 
-COLUMN_GAP_BYTES_MAX = 1 << 20
-"""The largest gap of unneeded columns between adjacent row groups that is fetched to
-save a request. A request costs about as much as this many bytes."""
-
-SPARSE_GAP_BYTES_MAX = 32 << 10
-SPARSE_RATIO = 4
-"""Promoted fields exist so that lines are not fetched. If filling the gaps between them
-would fetch over SPARSE_RATIO times their bytes, only gaps up to SPARSE_GAP_BYTES_MAX
-are."""
-
-GAP_BYTES_MAX = 16 << 10
-"""The largest gap between needed byte ranges that is fetched to save a request, where
-COLUMN_GAP_BYTES_MAX does not apply, as for pruned row groups. It is small so that
-pruning pays off."""
-
 PACK_CHUNKS = 8_192
 """Each time this many chunks, a pack counts as one more where several are planned."""
 
@@ -61,6 +45,11 @@ class PackReader(Protocol):
     @property
     def waits(self) -> bool:
         """Whether fetches are likely to wait for a disk or the network."""
+        ...
+
+    @property
+    def request_bytes(self) -> int:
+        """A request costs as much as this many bytes; smaller gaps are fetched too."""
         ...
 
     def footer(self, ref: PackRef, stats: ReadStats) -> PackFooter: ...
@@ -208,9 +197,6 @@ class RowGroups(Fragment):
         row_filter: applied to the metadata columns that it needs, before the remaining
             columns are fetched.
         fields: promoted fields that may be read in place of lines.
-        split_from: set on the remainder that `split_leading` returns, to the rows as
-            they were before the split. The leading rows are fetched again if that saves
-            a request.
     """
 
     reader: PackReader
@@ -218,7 +204,6 @@ class RowGroups(Fragment):
     rows: PackSelection
     row_filter: RowFilter | None = None
     fields: WantedFields | None = None
-    split_from: PackSelection | None = None
     _reads: dict[Columns, PackRead[Any]] = field(default_factory=dict, init=False)
 
     is_local = False
@@ -266,8 +251,7 @@ class RowGroups(Fragment):
 
     def run(self, read: PackRead[T], stats: ReadStats) -> T:
         """Fetch and decode auxiliary data about the rows, such as Bloom filters."""
-        ranges = coalesce(read.ranges, gap_bytes_max=GAP_BYTES_MAX)
-        return self.reader.fetch(self.ref, PackRead(ranges, read.decode), stats)
+        return self.reader.fetch(self.ref, self._by_request(read), stats)
 
     def split(self, line_bytes: int) -> "list[RowGroups]":
         """Split into pieces of adjacent row groups, of about `line_bytes` each."""
@@ -286,10 +270,7 @@ class RowGroups(Fragment):
         leading, rest = self.rows.take(leads), self.rows.take(~leads)
         if not rest or rest.line_bytes_max < leading.line_bytes_max:
             return self, None
-        return (
-            replace(self, rows=leading, split_from=None),
-            replace(self, rows=rest, split_from=self.split_from or self.rows),
-        )
+        return replace(self, rows=leading), replace(self, rows=rest)
 
     def first_read(self, columns: Columns) -> PackRead[Any]:
         """Return what to fetch first: the row filter's columns, or else `columns`.
@@ -344,18 +325,8 @@ class RowGroups(Fragment):
         return self.reader.fetch(self.ref, second, stats)
 
     def _by_request(self, read: PackRead[T]) -> PackRead[T]:
-        """Return a read of columns with its ranges coalesced."""
-        groups, footer = (self.split_from or self.rows).row_groups, self.rows.footer
-        starts = footer.parquet.starts_of(groups[1:][np.diff(groups) > 1])
-        requests = [
-            request
-            for _, some in groupby(read.ranges, lambda each: bisect(starts, each[0]))
-            for request in coalesce(some, gap_bytes_max=COLUMN_GAP_BYTES_MAX)
-        ]
-        is_sparse = sum(size for _, size in requests) > SPARSE_RATIO * read.size_bytes
-        if is_sparse and self.has_fields:
-            requests = coalesce(read.ranges, gap_bytes_max=SPARSE_GAP_BYTES_MAX)
-        return PackRead(coalesce(requests, gap_bytes_max=GAP_BYTES_MAX), read.decode)
+        ranges = coalesce(read.ranges, gap_bytes_max=self.reader.request_bytes)
+        return PackRead(ranges, read.decode)
 
 
 class _EitherFetched(NamedTuple):

@@ -25,7 +25,7 @@ from loki_py.index.chunk_table import ChunkSelection
 from loki_py.index.files import PackRef
 from loki_py.model.matchers import Conditions
 from loki_py.model.stream_list import StreamList
-from loki_py.querier.plan.pack_fragments import GAP_BYTES_MAX, PackFragment, PackScan
+from loki_py.querier.plan.pack_fragments import PackFragment, PackScan
 from loki_py.querier.sources.index import INDEX_REFRESH_NS, StoreIndex
 from loki_py.scan.spec import NOTHING_SKIPPED, ReadStats, Scan, Skipped
 from loki_py.scan.versions import PackSpans
@@ -48,6 +48,8 @@ ROLLUPS_BYTES_MAX = 64 << 20
 OPEN_PACK_BYTES = 128 << 10
 """Memory that an open object may use in addition to its footer."""
 
+REQUEST_BYTES, LOCAL_REQUEST_BYTES = 512 << 10, 16 << 10
+"""A request takes as much CPU as this many bytes: in a bucket, and on a fast disk."""
 
 INLINE_CHUNKS_MAX = 10_000
 """A table with up to this many chunks is searched on the event loop, because handing
@@ -160,6 +162,10 @@ class StoreReader:
     def waits(self) -> bool:
         return self._store.has_slow_reads
 
+    @property
+    def request_bytes(self) -> int:
+        return REQUEST_BYTES if self.waits else LOCAL_REQUEST_BYTES
+
     def footer(self, ref: PackRef, stats: ReadStats) -> PackFooter:
         return self._opened(ref, stats).footer
 
@@ -230,7 +236,8 @@ class StoreReader:
             return lambda: [*filter(None, tables.values())]
         pack = self._opened(ref, stats)
         block_ranges = ((block.offset, block.length) for block in missing)
-        ranges, source = coalesce(block_ranges, gap_bytes_max=GAP_BYTES_MAX), pack.read
+        ranges = coalesce(block_ranges, gap_bytes_max=self.request_bytes)
+        source = pack.read
         stats.compressed_bytes += sum(length for _, length in ranges)
         fetch = Fetch(self._requests.of(), source, ranges) if self.waits else None
 

@@ -70,7 +70,10 @@ def test_an_excerpt_has_the_rows_of_its_row_groups_and_columns(seed):
 def test_adjacent_column_chunks_form_one_range():
     data, end = file_of(table_of(0, 2), row_group_size=100)
     footer = ParquetFooter(end)
-    starts = [*footer.starts_of(np.arange(4)), len(data) - len(end)]
+    groups = map(pq.ParquetFile(data).metadata.row_group, range(4))
+    firsts = [group.column(0) for group in groups]
+    starts = [each.dictionary_page_offset or each.data_page_offset for each in firsts]
+    starts.append(len(data) - len(end))
 
     ranges = footer.excerpt(np.array([0, 1, 3]), footer.column_names).ranges()
 
