@@ -296,9 +296,9 @@ class Run:
             )
 
         await self._history()
-        tails = agents.tails(len(PIPELINES))
+        tails = agents.tails(1 + len(PIPELINES))
         async with tailing(self._readers, tails):
-            for agent in agents.all[: len(tails)] * COUNTED_ROUNDS:
+            for agent in agents.all[: len(PIPELINES)] * COUNTED_ROUNDS:
                 await count("tailed_push", push([agent]))
         with connections_to(self._readers, 1) as [connection]:
             for _ in range(COUNTED_ROUNDS):

@@ -57,5 +57,5 @@ async def tailing(
             task.result()  # the store has ended a tail
     figures["tailed_lines"] = sum(lines)
     figures["silent_tails"] = lines.count(0)
-    figures["line_delay_ms"] = statistics.median(delays_ms)
-    figures["line_delay_max_ms"] = max(delays_ms)
+    figures["line_delay_ms"] = statistics.median(delays_ms or [0.0])
+    figures["line_delay_max_ms"] = max(delays_ms, default=0.0)

@@ -181,8 +181,8 @@ def _at_volume(records: Records) -> Iterator[dict]:
     scans = relative("cpu_s", ["changes"], "errors_by_service")
     yield _target("what changed in four hours; scans", scans, max, 1, 0.3)
     statuses = "count_by_json_status", "count_by_json_path"
-    read = relative("read_bytes", statuses, "word_of_one_service")
-    yield _target("`sum by` a status; of the service's bytes", read, max, 0.2, 0.05)
+    scans = relative("cpu_s", statuses, "errors_by_service")
+    yield _target("`sum by` a status; scans", scans, max, 0.1, 0.03)
     written = {
         record["name"]: record["written_bytes"] / bucket["stored_bytes"]
         for record in records.find("change")

@@ -32,6 +32,23 @@ def test_tenant_with_one_agent_has_results_in_all_panels():
     assert len(records["panels"]["ms_by_panel"]) == 6
 
 
+def test_tails_dashboards_and_scans_are_measured():
+    status, records = run("--phases", "tails,dashboards,scans", "--tails", "2")
+
+    assert (status, records["counts"]["problem"]) == (0, "")
+    assert records["tails"]["silent_tails"] == 0 < records["tails"]["line_delay_ms"]
+    assert len(records["dashboards"]["ms_by_panel"]) == 6
+    assert records["scans"]["cpu_ms_per_scan"] > 0
+
+
+@pytest.mark.nightly
+def test_calls_are_counted_for_each_operation():
+    _, records = run("--calls")
+
+    calls = records["calls"]
+    assert 0 < calls["push"] < min(calls["tailed_push"], calls["newest"])
+
+
 def test_acknowledged_lines_that_were_not_stored_fail_the_run():
     """Blocked ingestion returns the status 260, which clients treat as a success."""
     blocked = "limits_config.block_ingestion_until=2100-01-01T00:00:00Z"

@@ -1,6 +1,8 @@
 """Encoding a response in batches gives the same bytes as encoding it at once."""
 
 import gzip
+import json
+from dataclasses import replace
 
 import numpy as np
 import pyarrow as pa
@@ -30,6 +32,25 @@ def data_of(sizes, *, categorised):
         line=pa.array([f"<{n}> ]}}" for n in range(count)], pa.large_string()),
         categories=categories,
     )
+
+
+_TEXTS = st.text(st.sampled_from('\x00\x01\x02"\\\n<ÿ\u2028😀a'), max_size=6)
+
+
+@given(st.lists(st.dictionaries(_TEXTS, _TEXTS, max_size=3), min_size=1, max_size=3))
+def test_labels_with_any_characters_are_printed_as_they_are(label_sets):
+    labels = [tuple(sorted(each.items())) for each in label_sets]
+    rows = np.arange(len(labels))
+    data = replace(
+        data_of([1] * len(labels), categorised=False),
+        labels=labels,
+        categories=Categories(labels, rows, [()], rows * 0),
+    )
+
+    result = json.loads(encode_result(data, STATS))["data"]["result"]
+
+    metadata = [each["values"][0][2].get("structuredMetadata", {}) for each in result]
+    assert [each["stream"] for each in result] == metadata == label_sets
 
 
 @given(

@@ -9,6 +9,7 @@ import pytest
 from fakes.ingesters import FakeIngester, batch_of, group_of
 from fakes.served import served, served_leaves
 
+from loki_py.cluster.replicas.assignment import scoped
 from loki_py.cluster.replicas.outbox import Outbox
 from loki_py.cluster.replicas.partials import (
     decode_partials,
@@ -128,9 +129,9 @@ class TimestampsOnly(BatchFragment):
 
 async def test_fragment_is_not_read_if_its_timestamps_suffice():
     spec = question_about('sum(count_over_time({app="a"}[60s]))')
-    scoped = Scoped({0: TimestampsOnly(batch_of(ROWS))})
+    timed = Scoped({0: TimestampsOnly(batch_of(ROWS))})
 
-    stats = await served_leaves().run("t", scoped, spec, [].append)
+    stats = await served_leaves().run("t", timed, spec, [].append)
 
     assert (stats.units_timed, stats.units_read) == (1, 0)
 
@@ -239,6 +240,17 @@ async def test_slow_evaluation_sends_heartbeats():
     assert decode_message(heartbeat, MapResponse)[0].partials == []
     assert await outbox.next() is None
     assert len(decode_message(outbox.cut({}), MapResponse)[0].partials) == 1
+
+
+async def test_only_holder_of_entries_evaluates_them_instead_of_sending_them():
+    ingester = FakeIngester()
+    await ingester.push(group_of("t", batch_of(ROWS)))
+    async with served(ingester) as (client, _):
+        found = await client.select("t", question_about('{app="a"}').scan())
+
+        assert {each.call_key for each in found.fragments} == {None}
+        assert None not in {each.call_key for each in scoped(found.fragments)}
+        assert len(scoped(found.fragments)) == len(found.fragments)
 
 
 async def test_peer_with_another_plan_version_is_not_asked_to_evaluate_fragments():
