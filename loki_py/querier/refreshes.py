@@ -52,15 +52,16 @@ class Earlier(Generic[Value]):
     Attributes:
         start_ns, end_ns: the range in which `value` is complete.
         versions: what each leaf has read.
-        at_ns, whole_at_ns: when it was last refreshed, and last computed in full.
-        lates_ns: how far before the previous refresh the last two have found changes.
+        reached_ns: when it was last refreshed, or `end_ns` if that is earlier.
+        whole_at_ns: when it was last computed in full.
+        lates_ns: how far before their `reached_ns` the last two refreshes had to begin.
     """
 
     value: Value
     start_ns: int
     end_ns: int
     versions: Sequence[Version]
-    at_ns: int
+    reached_ns: int
     whole_at_ns: int
     lates_ns: tuple[int, ...]
 
@@ -97,7 +98,7 @@ class Refresh(ABC, Generic[Value]):
         if earlier:
             # A guess saves a round of calls; if it is wrong, we select again.
             late_ns = min(earlier.lates_ns)
-            self._narrow(earlier.at_ns - late_ns - late_ns // 2 - LATE_NS_MIN)
+            self._narrow(earlier.reached_ns - late_ns - late_ns // 2 - LATE_NS_MIN)
 
     @property
     def is_narrowed(self) -> bool:
@@ -127,7 +128,7 @@ class Refresh(ABC, Generic[Value]):
             return True
         leaves = zip(self._versions, earlier.versions, _offsets_ns(plan), strict=True)
         changed_ns = min(new.changed_from_ns(old) + by_ns for new, old, by_ns in leaves)
-        self._late_ns = max(earlier.at_ns - changed_ns, 0)
+        self._late_ns = max(earlier.reached_ns - changed_ns, 0)
         if not was_narrowed or self._start_of(changed_ns) >= self.spec.start_ns:
             return True
         self._narrow(changed_ns)
@@ -173,7 +174,7 @@ class Refresh(ABC, Generic[Value]):
             start_ns,
             end_ns,
             self._versions,
-            at_ns=now_ns,
+            reached_ns=min(now_ns, end_ns),
             whole_at_ns=earlier.whole_at_ns if earlier and self.is_narrowed else now_ns,
             lates_ns=(*earlier.lates_ns[-1:], self._late_ns) if earlier else (0,),
         )

@@ -168,6 +168,23 @@ async def test_late_line_costs_only_the_queries_and_steps_after_it(
 
 
 @pytest.mark.parametrize("text", [COUNT, ALL])
+async def test_range_that_follows_lagging_lines_is_refreshed(store, text):
+    reused = []
+    for _ in range(6):
+        store.clock.advance(5 * S)
+        await store.push(("a", 3_001, "lagging"))
+        reused.append((await store.refreshed(text, back_s=3_000)).reused_ns > 0)
+
+    assert reused == [False, *[True] * 5]
+
+
+async def test_retention_beyond_the_range_does_not_prevent_a_refresh(store):
+    store.tombstones = Tombstones(retention=Retention(1_000 * S))
+
+    assert [await store.reuses(COUNT) for _ in range(2)] == [False, True]
+
+
+@pytest.mark.parametrize("text", [COUNT, ALL])
 async def test_delete_request_and_its_cancellation_take_effect(store, text):
     request = Tombstone(parse_selector('{app="a"}'), 0, store.clock.now_ns() - 5 * S)
     await store.refreshed(text)
