@@ -42,7 +42,7 @@ def test_scanned_bytes_are_counted_per_tenant_and_a_cache_hit_adds_none(server):
     times = {"start": START_NS - 60 * NS_PER_S, "end": START_NS + 300 * NS_PER_S}
     with Api(server.port, "a") as api:
         stats = api.query_range(query, step=60, **times).data()["stats"]
-        api.query_range(query, step=60, **times).data()
+        api.query_range(f"2 * {query}", step=60, **times).data()
         found = values(api)
 
     assert found["query_scanned_bytes_total a"] == 1000

@@ -90,7 +90,7 @@ def test_every_route_in_heads_blocks_packs_and_replicas(tmp_path, seed):
             push(one)  # closes a section of the head
             first, second = stats_of(one, scenario)
             assert first["ingester"]["totalLinesSent"] == 6_000
-            assert second["cache"]["result"]["entriesFound"] > 0
+            assert second["cache"]["result"]["queryLengthServed"] > 0
             compare(one)
 
             admin(one, "/flush")
