@@ -235,10 +235,14 @@ async def test_limit_on_series_counts_the_earlier_ones_too(tmp_path):
 
 
 async def test_larger_limit_or_range_is_filled_with_older_lines(store):
-    await store.refreshed(ALL, limit=400, range_s=140)
+    counts = []
+    for limit, range_s in ((400, 140), (400, 250), (450, 250)):
+        found = await store.query(ALL, limit=limit, range_s=range_s)
+        expected = await store.query(ALL, limit=limit, range_s=range_s, afresh=True)
+        assert shown(found.result) == shown(expected.result)
+        counts.append(len(found.result.data))
 
-    await store.refreshed(ALL, limit=400, range_s=250)
-    await store.refreshed(ALL, limit=450, range_s=250)
+    assert counts == [278, 400, 450]
 
 
 async def test_result_is_computed_in_full_after_a_while(store, monkeypatch):
