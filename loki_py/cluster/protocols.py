@@ -18,7 +18,7 @@ from loki_py.model.selector_index import Followed
 from loki_py.ring.desc import InstanceDesc
 from loki_py.scan.digests import NO_KEYS, Keys
 from loki_py.scan.fragments import Fragment
-from loki_py.scan.range_digests import RangeDigests
+from loki_py.scan.range_digests import NO_DIGESTS, RangeDigests
 from loki_py.scan.spec import NOTHING_SKIPPED, Scan, Skipped
 from loki_py.scan.versions import Changes
 
@@ -115,6 +115,8 @@ class Selection:
         streams: the label sets that range digests refer to.
         range_digests: takes a maximum count and returns the digests for comparing
             replicas; None if entries must be compared instead. Blocking.
+        arrivals: returns one digest for each of the latest entries among those, in the
+            order of arrival. Call it after `range_digests`.
         are_digests_cached: whether `range_digests` is cheap enough to call on the event
             loop.
         ingesters_count: how many ingesters responded.
@@ -128,6 +130,7 @@ class Selection:
     missing: tuple[str, ...] = ()
     streams: Sequence[LabelSet] = ()
     range_digests: Callable[[int], RangeDigests | None] | None = None
+    arrivals: Callable[[], RangeDigests] = lambda: NO_DIGESTS
     are_digests_cached: bool = False
     ingesters_count: int = 1
     skipped: Skipped = NOTHING_SKIPPED

@@ -8,6 +8,7 @@ Blocking, for several worker threads at once. The cache is bounded.
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -20,13 +21,17 @@ from loki_py.ingester.selection import FIRST_NS, LAST_NS, SelectedStreams
 from loki_py.ingester.stream_table import Refs
 from loki_py.model.batch import EntryBatch, concat
 from loki_py.scan.range_digests import (
+    ARRIVALS_MAX,
     NO_DIGESTS,
     SHIFT_MIN,
     RangeDigests,
     added,
     at_most,
+    entry_digests_of,
+    joined,
     range_digests_of,
     shift_of,
+    summed,
 )
 from loki_py.scan.spec import Columns
 
@@ -61,12 +66,24 @@ HEAD_STATES_MAX = 4
 """Digests are cached for this many sizes of a head: concurrent queries have different
 snapshots, and need their digests in any order."""
 
+LATEST_ROWS_MAX = 2_048
+"""A selection's arrivals are taken from this many of the latest rows of a head."""
+
 FEW_STREAMS_MAX = 64
 """Up to this many streams are looked up one by one; for more, all digests are read."""
 
 _Key = tuple[str, str, int | tuple[int, ...]]
-_States = dict[int, RangeDigests]
-"""The digests of a head's first rows, by their number."""
+
+
+class _HeadDigests(NamedTuple):
+    """The digests of a head's first rows, and one for each of the latest of them."""
+
+    summed: RangeDigests = NO_DIGESTS
+    latest: RangeDigests = NO_DIGESTS
+
+
+_States = dict[int, _HeadDigests]
+"""By the number of rows; only the largest state keeps its latest rows."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,9 +125,10 @@ class DigestCache:
         except CorruptData:
             return None
         for number, head in snapshot.heads:
-            found.append(self._of_head((snapshot.tenant, number), head))
+            found.append(self._of_head((snapshot.tenant, number), head).summed)
         wanted = snapshot.wanted
-        shift = _shift_of(found, wanted, count_max)
+        # One length for all, so that it does not matter which rows are in files yet.
+        shift = max(_shift_of(found, wanted, count_max), found[0].shift)
         key = _files_key(snapshot), shift, wanted.refs.tobytes()
         if (stored := self._selected.get(key)) is None:
             stored = _of_streams(found[0], wanted, shift)
@@ -120,6 +138,15 @@ class DigestCache:
         recent = [_of_streams(digests, wanted, shift) for digests in found[1:]]
         return added([_in_time(digests, wanted) for digests in (stored, *recent)])
 
+    def arrivals_of(self, snapshot: Snapshot) -> RangeDigests:
+        """Return `Selection.arrivals`; cheap after `range_digests_of`."""
+        tenant, wanted = snapshot.tenant, snapshot.wanted
+        heads = [self._of_head((tenant, n), head).latest for n, head in snapshot.heads]
+        rows = joined([NO_DIGESTS, *heads])
+        local = wanted.local_of_ref.take(rows.stream)
+        rows = replace(rows, stream=local.astype(np.uint32)).take(local >= 0)
+        return _in_time(rows, wanted).last(ARRIVALS_MAX)
+
     def has_cached(self, snapshot: Snapshot) -> bool:
         """Return whether the digests are cheap enough for the event loop."""
         if (of_files := self._cached.get(_files_key(snapshot))) is None:
@@ -128,7 +155,7 @@ class DigestCache:
         for number, head in snapshot.heads:
             states = self._heads.get((snapshot.tenant, number))
             counted, digests = _latest_up_to(len(head), states or {})
-            digests_count += len(digests)
+            digests_count += len(digests.summed)
             new_rows += len(head) - counted
         return digests_count <= INLINE_DIGESTS_MAX and new_rows <= INLINE_ROWS_MAX
 
@@ -165,29 +192,35 @@ class DigestCache:
         self._cached.put(key, digests, _size_of(digests))
         return digests
 
-    def _of_head(self, key: tuple[str, int], head: HeadRows) -> RangeDigests:
+    def _of_head(self, key: tuple[str, int], head: HeadRows) -> _HeadDigests:
         """Return the digests of a head snapshot; their `stream` column holds refs.
 
         A head only grows at its end, so its cached digests stay valid.
         """
         rows, states = len(head), self._heads.get(key) or {}
-        counted, digests = _latest_up_to(rows, states)
+        counted, found = _latest_up_to(rows, states)
         if counted == rows:
-            return digests
-        digests = added([digests, *map(range_digests_of, _after(head, counted))])
-        count = HEAD_STATES_MAX if len(digests) <= INLINE_DIGESTS_MAX else 1
-        states = dict(sorted((states | {rows: digests}).items())[-count:])
-        self._heads.put(key, states, sum(map(_size_of, states.values())))
-        return digests
+            return found
+        parts, latest = [found.summed], found.latest
+        for new in map(entry_digests_of, _after(head, counted)):
+            parts.append(summed(new))
+            latest = joined([latest, new]).last(LATEST_ROWS_MAX)
+        found = _HeadDigests(added(parts), latest)
+        count = HEAD_STATES_MAX if len(found.summed) <= INLINE_DIGESTS_MAX else 1
+        *earlier, last = sorted((states | {rows: found}).items())[-count:]
+        states = dict([*((n, _HeadDigests(each.summed)) for n, each in earlier), last])
+        size = sum(_size_of(each.summed) + len(each.latest) for each in states.values())
+        self._heads.put(key, states, size)
+        return found
 
 
 def _size_of(digests: RangeDigests) -> int:
     return len(digests) + ENTRY_DIGESTS
 
 
-def _latest_up_to(rows: int, states: _States) -> tuple[int, RangeDigests]:
+def _latest_up_to(rows: int, states: _States) -> tuple[int, _HeadDigests]:
     counted = max((each for each in states if each <= rows), default=0)
-    return counted, states.get(counted, NO_DIGESTS)
+    return counted, states.get(counted, _HeadDigests())
 
 
 def _files_key(snapshot: Snapshot) -> _Key:

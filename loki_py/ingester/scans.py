@@ -62,6 +62,7 @@ def select(
         chunks,
         streams=wanted.streams,
         range_digests=partial(digests.range_digests_of, snapshot),
+        arrivals=partial(digests.arrivals_of, snapshot),
         are_digests_cached=digests.has_cached(snapshot),
         skipped=Skipped.total_of(skipped),
         changes=changes,

@@ -11,7 +11,7 @@ Pure.
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 import numpy.typing as npt
@@ -28,6 +28,9 @@ SHIFT_MAX = 43
 DIGESTS_MAX = 4_096
 """Maximum number of digests for the streams that one scan selects. Each stream needs a
 digest, so the limit is exceeded if there are more streams than this."""
+
+ARRIVALS_MAX = 512
+"""Maximum number of a selection's latest entries whose own digests are compared."""
 
 _Ints = npt.NDArray[np.int64]
 _Sums = npt.NDArray[np.uint64]
@@ -63,13 +66,16 @@ class RangeDigests:
             self.total[chosen],
         )
 
+    def last(self, count: int) -> "RangeDigests":
+        return self.take(np.arange(max(len(self) - count, 0), len(self)))
+
     def coarser(self, shift: int) -> "RangeDigests":
         """Return digests of the same entries with longer slices."""
         assert shift >= self.shift
         if shift == self.shift:
             return self
         slices = self.slice >> (shift - self.shift)
-        return _summed(shift, self.stream, slices, self.count, self.total)
+        return summed(replace(self, shift=shift, slice=slices))
 
 
 NO_DIGESTS = RangeDigests(
@@ -81,11 +87,27 @@ NO_DIGESTS = RangeDigests(
 )
 
 
-def range_digests_of(batch: EntryBatch) -> RangeDigests:
-    """Return the digests with the shortest slices; the batch must have all columns."""
+def entry_digests_of(batch: EntryBatch) -> RangeDigests:
+    """Return one digest for each entry, in order; the batch must have all columns."""
     slices = batch.timestamp_ns >> SHIFT_MIN
     ones = np.ones(len(batch), np.int64)
-    return _summed(SHIFT_MIN, batch.stream, slices, ones, keys_in_stream(batch))
+    return RangeDigests(SHIFT_MIN, batch.stream, slices, ones, keys_in_stream(batch))
+
+
+def range_digests_of(batch: EntryBatch) -> RangeDigests:
+    """Return the digests with the shortest slices; the batch must have all columns."""
+    return summed(entry_digests_of(batch))
+
+
+def joined(parts: Sequence[RangeDigests]) -> RangeDigests:
+    """Return the rows of digests with the same shift, one after the other."""
+    return RangeDigests(
+        parts[0].shift,
+        np.concatenate([part.stream for part in parts]),
+        np.concatenate([part.slice for part in parts]),
+        np.concatenate([part.count for part in parts]),
+        np.concatenate([part.total for part in parts]),
+    )
 
 
 def added(parts: Sequence[RangeDigests]) -> RangeDigests:
@@ -94,15 +116,7 @@ def added(parts: Sequence[RangeDigests]) -> RangeDigests:
         return NO_DIGESTS
     shift = max(part.shift for part in parts)
     same = [part.coarser(shift) for part in parts]
-    if len(same) == 1:
-        return same[0]
-    return _summed(
-        shift,
-        np.concatenate([part.stream for part in same]),
-        np.concatenate([part.slice for part in same]),
-        np.concatenate([part.count for part in same]),
-        np.concatenate([part.total for part in same]),
-    )
+    return same[0] if len(same) == 1 else summed(joined(same))
 
 
 def at_most(digests: RangeDigests, count_max: int) -> RangeDigests:
@@ -127,15 +141,12 @@ def shift_of(start_ns: int, end_ns: int, *, slices_max: int) -> int:
     return SHIFT_MAX
 
 
-def _summed(
-    shift: int, stream: StreamIndex, slices: _Ints, count: _Ints, total: _Sums
-) -> RangeDigests:
+def summed(digests: RangeDigests) -> RangeDigests:
     """Return the sums by stream and slice, sorted.
 
     Rows are usually in order, so neighbours are added first and sorted only if needed.
     """
-    digests = RangeDigests(shift, stream, slices, count, total)
-    if not len(slices):
+    if not len(digests):
         return digests
     digests = _neighbours_added(digests)
     later = (digests.stream[1:] > digests.stream[:-1]) | (

@@ -143,7 +143,11 @@ class LeafDesc(msgspec.Struct):
 
 
 class SelectRequest(msgspec.Struct):
-    """Request the fragments that match a scan, and range digests if `cells` is true."""
+    """Request the fragments that match a scan.
+
+    Attributes:
+        cells, arrivals: whether to send range digests, and `Selection.arrivals` too.
+    """
 
     tenant: str
     matchers: tuple[Matcher, ...]
@@ -155,14 +159,14 @@ class SelectRequest(msgspec.Struct):
     cells: bool = False
     restrictions: Restrictions = ()
     since: Since | None = None
+    arrivals: bool = False
 
     @classmethod
     def of(cls, tenant: str, scan: Scan, *, cells: bool) -> "SelectRequest":
         rows = matchers_in(scan.matchers), scan.start_ns, scan.end_ns
         how = ColumnsDesc.of(scan.columns), scan.newest_first, scan.prefilter.literals
-        return cls(
-            tenant, *rows, *how, cells, restrictions_in(scan.matchers), scan.since
-        )
+        restrictions = restrictions_in(scan.matchers)
+        return cls(tenant, *rows, *how, cells, restrictions, scan.since, arrivals=cells)
 
     def scan(self) -> Scan:
         matchers: tuple[Condition, ...] = (*self.matchers, *self.restrictions)
@@ -207,6 +211,7 @@ class SelectResponse(msgspec.Struct):
         missing: warnings about data that the ingester can no longer read.
         skipped: the counts of skipped chunks, keyed by the field names of `Skipped`.
         changes: the response to `since`; earlier releases send none.
+        arrivals: the number of digests of single entries, which follow the others.
     """
 
     session: str
@@ -221,6 +226,7 @@ class SelectResponse(msgspec.Struct):
     missing: list[str] = []
     skipped: dict[str, int] = {}
     changes: Changes = Changes()
+    arrivals: int = 0
 
 
 class ScopeDesc(msgspec.Struct):

@@ -30,7 +30,7 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.pattern_rows import PatternRows, check_rows
 from loki_py.model.runs import StreamRuns
 from loki_py.scan.fragments import Fragment
-from loki_py.scan.range_digests import RangeDigests
+from loki_py.scan.range_digests import NO_DIGESTS, SHIFT_MIN, RangeDigests
 from loki_py.wire.label_cache import LabelCache
 from loki_py.wire.label_text import parse_labels
 from loki_py.wire.messages import (
@@ -138,7 +138,10 @@ def decode_arrow_batch(
 
 
 def encode_selection(
-    header: SelectResponse, fragments: Sequence[Fragment], digests: RangeDigests | None
+    header: SelectResponse,
+    fragments: Sequence[Fragment],
+    digests: RangeDigests | None,
+    arrivals: RangeDigests,
 ) -> bytes:
     """Fill in the header, and return a message that describes the fragments."""
     tables = {id(fragment.streams): fragment.streams for fragment in fragments}
@@ -159,14 +162,16 @@ def encode_selection(
     payload = [*_encode_columns(runs, _RUN_COLUMNS), *texts]
     if digests is not None:
         header.cells, header.shift = len(digests), digests.shift
+        header.arrivals = len(arrivals)
         payload += _encode_columns([digests], _DIGEST_COLUMNS)
+        payload += _encode_columns([arrivals], _DIGEST_COLUMNS)
     return encode_message(header, payload)
 
 
 def decode_selection(
     header: SelectResponse, payload: memoryview, cache: LabelCache
-) -> tuple[list[list[LabelSet]], list[StreamRuns], RangeDigests | None]:
-    """Return the tables of label sets, the runs of each fragment, and the digests."""
+) -> tuple[list[list[LabelSet]], list[StreamRuns], RangeDigests | None, RangeDigests]:
+    """Return the tables of label sets, each fragment's runs, digests and arrivals."""
     source = Decbuf(payload)
     edges = [0, *accumulate(fragment.runs for fragment in header.units)]
     low, high, stream = _decode_columns(source, _RUN_COLUMNS, edges[-1]).values()
@@ -180,15 +185,21 @@ def decode_selection(
             )
         if highest >= len(tables[fragment.table]):
             _check_streams("run", own.stream, tables[fragment.table])
-    digests = None
+    digests, arrivals = None, NO_DIGESTS
     if header.cells >= 0:
-        digests = RangeDigests(
-            header.shift, **_decode_columns(source, _DIGEST_COLUMNS, header.cells)
-        )
-        _check_streams("range digest", digests.stream, tables[0])
+        digests = _decode_digests(source, header.shift, header.cells, tables[0])
+        arrivals = _decode_digests(source, SHIFT_MIN, header.arrivals, tables[0])
     if source.remaining:
         raise CorruptData(f"selection has {source.remaining} bytes too many")
-    return tables, runs, digests
+    return tables, runs, digests, arrivals
+
+
+def _decode_digests(
+    source: Decbuf, shift: int, count: int, streams: Sequence[LabelSet]
+) -> RangeDigests:
+    digests = RangeDigests(shift, **_decode_columns(source, _DIGEST_COLUMNS, count))
+    _check_streams("range digest", digests.stream, streams)
+    return digests
 
 
 def _encode_columns(parts: Sequence[Any], types: Mapping[str, str]) -> Iterator[Any]:

@@ -91,6 +91,21 @@ async def test_digests_reflect_the_time_of_the_selection(tmp_path):
         assert digests_in(late) == expected_digests(ROWS)
 
 
+async def test_arrivals_are_the_latest_selected_entries_in_order(tmp_path, monkeypatch):
+    monkeypatch.setattr(module, "ARRIVALS_MAX", 3)
+    rows = [row for row in ROWS[::-1] if row[0] == B]
+    async with started(tmp_path) as ingester:
+        for row in ROWS[::-1]:
+            await ingester.push(group_of("t", batch_of([row])))
+            scan = replace(ALL, matchers=(Matcher("app", MatchType.EQUAL, "b"),))
+            arrivals = (await ingester.select("t", scan)).arrivals()
+
+    assert arrivals.stream.tolist() == [0, 0, 0]
+    assert arrivals.total.tolist() == [
+        expected_digests([row])[0][3] for row in rows[-3:]
+    ]
+
+
 async def test_digests_count_as_cached_until_many_rows_are_new(tmp_path, monkeypatch):
     """`are_digests_cached` means that digests can be returned on the event loop.
 
@@ -127,9 +142,9 @@ async def test_earlier_snapshot_hashes_only_the_rows_after_a_cached_state(
         early = await ingester.select("t", ALL)
         await ingester.push(group_of("t", batch_of(ROWS[12:])))
         await select_digests(ingester)
-        hashed, digests_of = [], module.range_digests_of
+        hashed, digests_of = [], module.entry_digests_of
         monkeypatch.setattr(
-            module, "range_digests_of", lambda b: hashed.append(len(b)) or digests_of(b)
+            module, "entry_digests_of", lambda b: hashed.append(len(b)) or digests_of(b)
         )
 
         assert digests_in(early) == expected_digests(ROWS[:12])

@@ -1,13 +1,13 @@
 """Assign streams to replicas wherever their range digests are equal.
 
-Each stream is read from one of the replicas that hold it. If the replicas differ in any
-stream of a time slice, several are read for that slice (`cover`), and their entries are
-compared.
+Each stream is read from one of the replicas that hold it, and not from one that lags
+(`lag`). If the replicas differ otherwise in any stream of a time slice, several are
+read for that slice (`cover`), and their entries are compared.
 
 Pure.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from itertools import starmap
 
@@ -18,9 +18,10 @@ from loki_py.cluster.peer_fragments import PeerFragment
 from loki_py.cluster.protocols import Selection
 from loki_py.cluster.replicas.cover import covering
 from loki_py.cluster.replicas.epochs import Epoch, epochs_of
+from loki_py.cluster.replicas.lag import without_lagging
 from loki_py.model.labels import LabelSet
 from loki_py.scan.fragments import Fragment
-from loki_py.scan.range_digests import DIGESTS_MAX, RangeDigests
+from loki_py.scan.range_digests import DIGESTS_MAX, NO_DIGESTS, RangeDigests
 from loki_py.scan.scopes import ALWAYS, END_NS, FIRST_NS, Scope, Spans
 from loki_py.scan.stream_numbers import StreamNumbers
 
@@ -48,6 +49,7 @@ class Replica:
     fragments: Sequence[Fragment]
     streams: Sequence[LabelSet]
     digests: RangeDigests
+    arrivals: Callable[[], RangeDigests] = lambda: NO_DIGESTS
 
 
 def are_few(fragments: Sequence[Fragment]) -> bool:
@@ -69,7 +71,7 @@ def assigned_fragments(
         )
         if digests is None:
             return [fragment for each in selections for fragment in each.fragments], 0
-        replicas.append(Replica(each.fragments, each.streams, digests))
+        replicas.append(Replica(each.fragments, each.streams, digests, each.arrivals))
     fragments = assigned(replicas, prefers_first=prefers_first)
     matched = sum(each.chunks_matched for each in selections)
     read = sum(np.count_nonzero(np.bincount(each.runs.stream)) for each in fragments)
@@ -114,6 +116,8 @@ def assigned(
         epochs = [Epoch((fraction * len(replicas)).astype(np.int64))]
         differing = np.zeros(0, np.int64)
     else:
+        arrivals = [replica.arrivals() for replica in replicas]
+        digests = without_lagging(digests, arrivals, numbers)
         epochs, differing = epochs_of(digests, numbers, fraction)
     equal, unequal = _spans_of(differing, shift)
     compared = covering([_in(unequal, d) for d in digests], numbers) if unequal else []

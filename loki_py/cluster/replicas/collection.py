@@ -21,6 +21,10 @@ T = TypeVar("T")
 SPARE_S = 0.05
 """How long to wait before calling the ingesters that were not needed at first."""
 
+REFRESH_SPARE_S = 0.25
+"""The same for a refresh. An ingester that it has not read before cannot tell what has
+changed, so the whole query would be evaluated, just when members are busy."""
+
 OVERDUE_S = 1.0
 """After this long without any response, the claims of silent ingesters are looked up.
 
@@ -49,6 +53,7 @@ class Collector(Generic[T]):
     Attributes:
         tenant, end_ns: the read needs that tenant's entries before this timestamp.
         accepts_loss: whether to wait for all responses of a read that is lost.
+        spare_s: how long to wait for a slow ingester that the read can do without.
     """
 
     tracker: ReadTracker
@@ -58,6 +63,7 @@ class Collector(Generic[T]):
     tenant: str
     end_ns: int
     accepts_loss: bool
+    spare_s: float
     _running: "dict[asyncio.Future[T], str]" = field(default_factory=dict)
     _found: dict[str, T] = field(default_factory=dict)
     _lookup: "asyncio.Future[Mapping[Tenure, Claims]] | None" = None
@@ -81,7 +87,7 @@ class Collector(Generic[T]):
             await self._wait(spare)
             is_complete = self.tracker.outcome is ReadOutcome.COMPLETE
             if wait_for_all and running and is_complete:
-                done, _ = await asyncio.wait(running, timeout=SPARE_S)
+                done, _ = await asyncio.wait(running, timeout=self.spare_s)
                 found |= {running[t]: t.result() for t in done if not t.exception()}
             return found
         finally:
@@ -116,7 +122,7 @@ class Collector(Generic[T]):
             timeout_s = None if is_overdue else OVERDUE_S
             done, _ = await asyncio.wait(
                 self._unfinished(),
-                timeout=SPARE_S if spare else timeout_s,
+                timeout=self.spare_s if spare else timeout_s,
                 return_when=asyncio.FIRST_COMPLETED,
             )
             is_overdue |= not done and not spare

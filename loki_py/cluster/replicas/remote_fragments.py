@@ -77,7 +77,7 @@ class RemoteSelection:
         Raises: CorruptData.
         """
         header = self.header
-        tables, runs, digests = decode_selection(header, payload, labels)
+        tables, runs, digests, arrivals = decode_selection(header, payload, labels)
         fragments = [
             RemoteFragment(self, number, desc, tables[desc.table], runs[number])
             for number, desc in enumerate(header.units)
@@ -89,6 +89,7 @@ class RemoteSelection:
             tuple(header.missing),
             streams=tables[0] if tables else (),
             range_digests=(lambda _: digests) if header.digests == KIND else None,
+            arrivals=lambda: arrivals,
             skipped=counts_of(Skipped, header.skipped),
             changes=header.changes,
         )

@@ -42,7 +42,7 @@ from loki_py.scan.digests import KIND, digests_of
 from loki_py.scan.duplicates import DuplicateFilter
 from loki_py.scan.fragments import Fragment, no_rows, projected
 from loki_py.scan.overlaps import Overlaps
-from loki_py.scan.range_digests import DIGESTS_MAX, RangeDigests
+from loki_py.scan.range_digests import DIGESTS_MAX, NO_DIGESTS, RangeDigests
 from loki_py.scan.scopes import Scope
 from loki_py.scan.spec import Columns, ReadStats, Scan
 from loki_py.wire import messages as wire
@@ -239,7 +239,8 @@ class ReadCalls:
         header.session = self.open(
             Session(request.tenant, scan, fragments, fragments[0].streams)
         )
-        return encode_selection(header, fragments, digests)
+        arrivals = found.arrivals() if digests and request.arrivals else NO_DIGESTS
+        return encode_selection(header, fragments, digests, arrivals)
 
     async def read(
         self, request: wire.ReadRequest, bits: memoryview

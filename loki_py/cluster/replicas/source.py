@@ -30,7 +30,12 @@ from loki_py.cluster.protocols import (
     WithWarnings,
 )
 from loki_py.cluster.replicas.assignment import are_few, assigned_fragments, scoped
-from loki_py.cluster.replicas.collection import ClaimSource, Collector
+from loki_py.cluster.replicas.collection import (
+    REFRESH_SPARE_S,
+    SPARE_S,
+    ClaimSource,
+    Collector,
+)
 from loki_py.errors import IngestersAbsent
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Conditions
@@ -38,6 +43,7 @@ from loki_py.model.partial_responses import WARNING_PREFIX
 from loki_py.ring.affected import WHY_UNKNOWN
 from loki_py.ring.desc import InstanceDesc
 from loki_py.ring.replication import ReadOutcome, ReadSet, ReadTracker
+from loki_py.scan.fragments import Fragment
 from loki_py.scan.spec import Scan, Skipped
 from loki_py.scan.versions import joined_changes
 
@@ -136,14 +142,12 @@ class ReplicatedSource:
         Raises: IngestersAbsent.
         """
         wait_for_all = self._waits_for_all or bool(self._flushed.get(tenant))
-        # Only the ingesters that a query has read before know what is new to it.
-        turn = crc32(repr((tenant, scan.matchers)).encode()) if scan.since else None
         responses, read = await self._responses(
             lambda one: one.select(tenant, scan),
             tenant,
             scan.end_ns,
             wait_for_all=wait_for_all,
-            turn=turn,
+            repeated=scan if scan.since else None,
         )
         own = responses.get(self._own_id)
         names = sorted(responses, key=lambda name: (name != self._own_id, name))
@@ -157,18 +161,7 @@ class ReplicatedSource:
             # too.
             self._flushed.put(tenant, True)
             return await self.select(tenant, scan)
-        holding = [each for each in found if each.fragments]
-        fragments = [fragment for each in holding for fragment in each.fragments]
-        left_out = 0
-        if len(holding) > 1 and all(each.range_digests for each in holding):
-            assign = partial(
-                assigned_fragments, holding, prefers_first=holding[0] is own
-            )
-            is_quick = are_few(fragments) and (not own or own.are_digests_cached)
-            fragments, left_out = (
-                assign() if is_quick else await asyncio.to_thread(assign)
-            )
-        fragments = scoped(fragments)
+        fragments, left_out = await _fragments_of(found, own)
 
         def per_replica(count: int) -> int:
             """Convert a count summed over all replicas into the count for one copy."""
@@ -261,16 +254,19 @@ class ReplicatedSource:
         end_ns: int,
         *,
         wait_for_all: bool = False,
-        turn: int | None = None,
+        repeated: Scan | None = None,
     ) -> _Responses[T]:
         """Return the responses of a read of a tenant's entries before `end_ns`.
 
         Args:
             wait_for_all: whether to wait briefly for the remaining responses too.
-            turn: chooses the ingesters that are held back; by default they rotate.
+            repeated: a scan that should go to the same ingesters each time, because
+                only they know what is new to it. Other reads take turns.
 
         Raises: IngestersAbsent; RequestRejected if an instance refuses the request.
         """
+        turn = crc32(repr((tenant, repeated.matchers)).encode()) if repeated else None
+        is_refresh = bool(repeated and repeated.since and repeated.since.positions)
         read_set = self._ring.read_set()
         suspects = {instance.instance_id for instance in read_set.queried}
         suspects.intersection_update(self._suspects.at(self._clock.monotonic_ns()))
@@ -287,6 +283,7 @@ class ReplicatedSource:
                 tenant=tenant,
                 end_ns=end_ns,
                 accepts_loss=self._allows_partial and not left_out,
+                spare_s=REFRESH_SPARE_S if is_refresh else SPARE_S,
             )
             spare = [] if wait_for_all else self._spare_of(tracker, turn)
             found = await collector.collect(spare, wait_for_all=wait_for_all)
@@ -309,6 +306,20 @@ class ReplicatedSource:
         if replace(tracker, responded=others).outcome is not ReadOutcome.COMPLETE:
             return []
         return [instance for instance in queried if instance.instance_id not in others]
+
+
+async def _fragments_of(
+    found: Sequence[Selection], own: Selection | None
+) -> tuple[list[Fragment], int]:
+    """Return the fragments to read, and the number of chunks left to other replicas."""
+    holding = [each for each in found if each.fragments]
+    fragments = [fragment for each in holding for fragment in each.fragments]
+    left_out = 0
+    if len(holding) > 1 and all(each.range_digests for each in holding):
+        assign = partial(assigned_fragments, holding, prefers_first=holding[0] is own)
+        is_quick = are_few(fragments) and (not own or own.are_digests_cached)
+        fragments, left_out = assign() if is_quick else await asyncio.to_thread(assign)
+    return scoped(fragments), left_out
 
 
 def _reason_lost(read: Collector[T]) -> str:

@@ -15,7 +15,13 @@ from loki_py.cluster.replicas import assignment
 from loki_py.cluster.replicas.assignment import SPANS_MAX, Replica, assigned
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.scan.fragments import BatchFragment
-from loki_py.scan.range_digests import SHIFT_MIN, added, range_digests_of
+from loki_py.scan.range_digests import (
+    SHIFT_MIN,
+    added,
+    entry_digests_of,
+    joined,
+    range_digests_of,
+)
 from loki_py.scan.spec import Columns, ReadStats, Scan
 
 SLICE_NS = 1 << SHIFT_MIN
@@ -28,7 +34,7 @@ ROWS = [
 ]
 
 
-def replica_of(*parts, name):
+def replica_of(*parts, name, arrivals_count=0):
     """Return a replica with one fragment per list of rows, each with its own origin."""
     batches = [batch_of(rows) for rows in parts]
     streams = list(dict.fromkeys(s for batch in batches for s in batch.streams))
@@ -46,7 +52,8 @@ def replica_of(*parts, name):
         BatchFragment(each, origin=f"{name}/{n}") for n, each in enumerate(batches)
     ]
     digests = added([range_digests_of(batch) for batch in batches])
-    return Replica(fragments, streams, digests)
+    arrivals = joined([*map(entry_digests_of, batches)]).last(arrivals_count)
+    return Replica(fragments, streams, digests, lambda: arrivals)
 
 
 def read(fragments):
@@ -101,6 +108,49 @@ def test_only_time_slices_that_differ_between_replicas_are_compared():
     in_slice = [row for row in lost if row[1] // SLICE_NS == 2]
     assert counted == len(ROWS) + len(in_slice)
     assert read_once(fragments) == rows_of(batch_of(ROWS))
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_replicas_that_lag_in_some_streams_are_not_compared(seed):
+    """Each replica lacks the last few entries of each stream, at random."""
+    rng = random.Random(seed)
+    held = [
+        [
+            row
+            for n in range(0, len(ROWS), 15)
+            for row in ROWS[n : n + rng.randint(9, 15)]
+        ]
+        for _ in range(3)
+    ]
+    fragments = assigned(
+        [
+            replica_of(rows, name=f"i-{n}", arrivals_count=len(ROWS))
+            for n, rows in enumerate(held)
+        ]
+    )
+
+    every = [row for row in ROWS if any(row in rows for rows in held)]
+    assert read(fragments) == rows_of(batch_of(every))
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_arrivals_hide_no_entry_whatever_the_replicas_lack(seed):
+    """The streams have equal entries, which arrive in any order."""
+    rng = random.Random(seed)
+    rows = [(labels, ns, "same") for labels, ns, _ in ROWS]
+    held = [rng.sample(rows, rng.randint(70, len(rows))) for _ in range(2)]
+    replicas = [
+        replica_of(
+            *[[row] for row in own], name=f"i-{n}", arrivals_count=rng.randrange(99)
+        )
+        for n, own in enumerate(held)
+    ]
+    coarser = replace(
+        replicas[0], digests=replicas[0].digests.coarser(SHIFT_MIN + seed % 3)
+    )
+
+    every = [row for row in rows if any(row in own for own in held)]
+    assert read_once(assigned([coarser, replicas[1]])) == rows_of(batch_of(every))
 
 
 def test_slice_missing_from_one_replica_is_read_from_the_others():

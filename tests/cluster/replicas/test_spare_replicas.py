@@ -1,6 +1,7 @@
 """A spare replica, which a read does not need, is queried if another fails or hangs."""
 
 import asyncio
+from dataclasses import replace
 
 import pytest
 from fakes.claims import FixedClaims
@@ -8,11 +9,13 @@ from fakes.ingesters import FakeIngester, batch_of, group_of
 from fakes.rings import joined
 
 from loki_py.base.runtime.clock import SystemClock
+from loki_py.cluster.replicas import source
 from loki_py.cluster.replicas.source import ReplicatedSource
 from loki_py.errors import Unavailable
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.ring.replication import ReadSet
 from loki_py.scan.spec import Scan
+from loki_py.scan.versions import Position, Since
 
 SCAN = Scan((Matcher("app", MatchType.REGEXP, ".+"),), 0, 1_000)
 
@@ -81,6 +84,24 @@ async def test_spare_is_queried_if_another_replica_fails_or_hangs(trouble):
     async with asyncio.timeout(30):
         queried = [len(await ring.select()) for _ in range(3)]
     assert sorted(queried)[1:] == [3, 3]
+
+
+async def test_refresh_waits_longer_for_the_replicas_that_it_has_read(monkeypatch):
+    monkeypatch.setattr(source, "SPARE_S", 0)
+    monkeypatch.setattr(source, "REFRESH_SPARE_S", 30)
+    ring = RecordingRing(3)
+    for ingester in ring.ingesters.values():
+
+        async def slowly(*args, select=ingester.select):
+            await asyncio.sleep(0.02)
+            return await select(*args)
+
+        monkeypatch.setattr(ingester, "select", slowly)
+    since = Since((Position("run", 1, 1, 1),), 0)
+    await ring.source.select("t", replace(SCAN, since=since))
+
+    assert len(ring.queried) == 2
+    assert len(await ring.select()) == 3
 
 
 async def test_all_replicas_are_queried_while_they_retain_flushed_entries():
