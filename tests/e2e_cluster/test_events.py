@@ -20,6 +20,7 @@ from fakes.kubernetes_api import KubernetesApi
 from fakes.memcached_server import MemcachedServer
 from fakes.minio_server import MinioServer
 from fakes.wires import Wire
+from websockets.sync.client import connect
 
 from launcher.ports import free_port
 
@@ -495,6 +496,33 @@ def test_rolling_upgrade_in_any_order_fails_no_request(new_cluster, released, or
 
     report(f"upgrade in the order {order}", load, whole_s)
     assert_no_request_failed(load)
+
+
+def test_tails_of_old_and_new_readers_show_each_line_once(new_cluster, released):
+    """Two writers and one reader are upgraded; lines go through all three writers."""
+    cluster = new_cluster()
+    nodes = start_last_release(cluster, released)
+    for node in nodes[1:4]:
+        assert node.stop() == 0
+        node.prefix = ()
+        cluster.restart(node)
+    lines = [f"line {number}" for number in range(60)]
+    path = "/loki/api/v1/tail?query=%7Bapp%3D%22tailed%22%7D"
+    with contextlib.ExitStack() as stack:
+        urls = [f"ws://127.0.0.1:{reader.port}{path}" for reader in nodes[3:5]]
+        tails = [stack.enter_context(connect(url, proxy=None)) for url in urls]
+        writers = [stack.enter_context(node.api()) for node in nodes[:3]]
+        for number, line in enumerate([*lines, "end"]):
+            time.sleep(1 if line == "end" else 0.02)  # a copy would come before "end"
+            stream = {"app": "tailed"}, [(time.time_ns(), line)]
+            assert writers[number % 3].push([stream]).status == 204
+
+        for tail in tails:
+            shown = []
+            while "end" not in shown:
+                streams = json.loads(tail.recv(timeout=30))["streams"] or ()
+                shown += [line for each in streams for _, line in each["values"]]
+            assert sorted(shown) == sorted([*lines, "end"])
 
 
 def test_disk_lost_during_an_upgrade_is_repaired_and_no_request_fails(
