@@ -4,6 +4,7 @@ They show that random histories find real bugs: no history is written to trigger
 """
 
 import asyncio
+from collections import Counter
 from pathlib import Path
 from unittest.mock import patch
 
@@ -52,6 +53,20 @@ class _Anybody(str):
 
     def __ne__(self, _other: object) -> bool:
         return False
+
+
+def _longest_only(digests, _arrivals, numbers):
+    places = [
+        [*zip(own[each.stream].tolist(), each.slice.tolist(), strict=True)]
+        for each, own in zip(digests, numbers, strict=True)
+    ]
+    most = Counter()
+    for each, own in zip(digests, places, strict=True):
+        most |= Counter(dict(zip(own, each.count.tolist(), strict=True)))
+    return [
+        each.take(each.count == [most[place] for place in own])
+        for each, own in zip(digests, places, strict=True)
+    ]
 
 
 DEFECTS: dict[str, dict[str, object]] = {
@@ -107,6 +122,8 @@ DEFECTS: dict[str, dict[str, object]] = {
     "unvouched-claims": {"cluster.claims.reader.has_voucher": lambda *_: True},
     # A refresh assumes that no line is older than its last run.
     "no-late-lines": {"scan.versions.Version.changed_from_ns": lambda *_: END_NS},
+    # Of two replicas that differ, the one with fewer entries is taken to lag.
+    "lag-by-count": {"cluster.replicas.assignment.without_lagging": _longest_only},
     "unchecked-store": {"storage.identity.CheckedStore._difference": lambda *_: ""},
     # An ingester trusts etcd, even if that was emptied or the disk was used alone.
     "no-disk-history": {"ingester.history_files.HistoryFiles.read": lambda _: None},
