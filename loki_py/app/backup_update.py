@@ -151,7 +151,9 @@ def _gone(
         return (place for place, is_added in _records(journals, name) if not is_added)
 
     recorded = manifest.journals if manifest else ()
-    gone = added.union(filter(lasting_of, comparison.former if manifest else ()))
+    # Patterns that wait for their upload have the same names, but leave no record.
+    objects = (each for each in comparison.former if each.startswith(f"{OBJECTS}/"))
+    gone = added.union(filter(lasting_of, objects if manifest else ()))
     if "blocks" in recorded:
         gone |= comparison.unflushed_block_files()
     gone.difference_update(comparison.staging.sizes, *map(removed, (OBJECTS, "blocks")))
