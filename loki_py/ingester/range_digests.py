@@ -139,10 +139,12 @@ class DigestCache:
         return added([_in_time(digests, wanted) for digests in (stored, *recent)])
 
     def arrivals_of(self, snapshot: Snapshot) -> RangeDigests:
-        """Return `Selection.arrivals`; cheap after `range_digests_of`."""
-        tenant, wanted = snapshot.tenant, snapshot.wanted
-        heads = [self._of_head((tenant, n), head).latest for n, head in snapshot.heads]
-        rows = joined([NO_DIGESTS, *heads])
+        """Return `Selection.arrivals`, as far as they are cached; never hashes."""
+        wanted, parts = snapshot.wanted, [NO_DIGESTS]
+        for number, head in snapshot.heads:
+            states = self._heads.get((snapshot.tenant, number)) or {}
+            parts.append(states.get(len(head), _HeadDigests()).latest)
+        rows = joined(parts)
         local = wanted.local_of_ref.take(rows.stream)
         rows = replace(rows, stream=local.astype(np.uint32)).take(local >= 0)
         return _in_time(rows, wanted).last(ARRIVALS_MAX)

@@ -98,8 +98,11 @@ async def test_arrivals_are_the_latest_selected_entries_in_order(tmp_path, monke
         for row in ROWS[::-1]:
             await ingester.push(group_of("t", batch_of([row])))
             scan = replace(ALL, matchers=(Matcher("app", MatchType.EQUAL, "b"),))
-            arrivals = (await ingester.select("t", scan)).arrivals()
+            found = await ingester.select("t", scan)
+            assert not found.arrivals()  # the event loop must not hash a head for them
+            digests_in(found)
 
+    arrivals = found.arrivals()
     assert arrivals.stream.tolist() == [0, 0, 0]
     assert arrivals.total.tolist() == [
         expected_digests([row])[0][3] for row in rows[-3:]
