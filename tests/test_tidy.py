@@ -2,6 +2,8 @@
 
 import ast
 import re
+import shutil
+import subprocess
 from functools import cache
 from graphlib import TopologicalSorter
 from pathlib import Path
@@ -208,6 +210,18 @@ def test_only_listed_modules_do_io():
                     wrong.append(f"{name}:{node.lineno} calls {called}")
 
     assert wrong == []
+
+
+def test_repository_has_only_the_known_folders():
+    """A server that was started in the checkout must not get its data committed."""
+    if not (shutil.which("git") and (ROOT.parent / ".git").exists()):
+        pytest.skip("needs Git and a checkout")
+    paths = subprocess.check_output(["git", "ls-files"], cwd=ROOT.parent, text=True)
+
+    assert {path.partition("/")[0] for path in paths.splitlines() if "/" in path} == {
+        ".ci", ".github", "bench", "config", "deploy", "docs", "helm", "launcher",
+        "loki_py", "scripts", "tests",
+    }  # fmt: skip
 
 
 def test_every_module_has_a_docstring():
