@@ -24,8 +24,6 @@ import json
 import os
 import re
 import shutil
-import signal
-import subprocess
 import sys
 import tempfile
 import time
@@ -38,7 +36,7 @@ import polars as pl
 from bench.support import delay_proxy
 from bench.support.mixed_targets import PRUNED, targets_of
 from bench.support.options import add_server_options, some_of
-from bench.support.server import Server, runnable_s_of, settled_cpu_s_of
+from bench.support.server import Server, gil_held, settled_cpu_s_of
 from bench.support.stores import TENANTS, Loki, Store, VictoriaLogs
 from bench.workloads.bodies import bodies_in
 from bench.workloads.mixed_logs import DAY_NS, Logs, Workload
@@ -53,7 +51,6 @@ S3_STATES = ("s3", "s3_replicas", "s3_compacted", "s3_changed")
 TINY_TENANTS = 100
 GROWTH = 10
 REPLICAS = 3
-GIL_SAMPLES_PER_S = 200
 SETTINGS = {
     "auth_enabled": "true",
     "compactor.compaction_interval": "0s",
@@ -195,40 +192,17 @@ def measure_disk(run: Run) -> None:
 
 
 def measure_gil(run: Run, store: Store) -> None:
-    """Repeat the scans while py-spy samples whether any thread holds the GIL.
-
-    Reports `held_s`, the time that the GIL was held, and `busy_s`, the total time that
-    threads ran or waited for a core. The waits count because a thread keeps the GIL
-    during them.
-    """
-    py_spy = shutil.which("py-spy")
-    if py_spy is None:
+    """Repeat the scans while py-spy samples whether any thread holds the GIL."""
+    if not shutil.which("py-spy"):
         return
-    command = [
-        py_spy, "record", f"--pid={store.pid}", f"--rate={GIL_SAMPLES_PER_S}", "--gil",
-        "--idle", "--nonblocking", "--format=raw", f"--output={run.folder}/stacks",
-    ]  # fmt: skip
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as sampler:
-        sampler.stdout.readline()  # sampling has started
-        before = runnable_s_of(store.pid)
-        try:
-            for query in run.queries:
-                if query.kind == "scan":
-                    # A failure was already reported when the query was timed.
-                    with contextlib.suppress(RuntimeError, OSError):
-                        store.send(query)
-        finally:
-            after = runnable_s_of(store.pid)
-            sampler.send_signal(signal.SIGINT)
-        counts = re.search(r"Samples: (\d+) Errors: (\d+)", sampler.stdout.read())
-    # py-spy counts an error if a stack changes while being read. Only a thread that
-    # holds the GIL changes its stack, so errors count as samples with the GIL held.
-    if counts:
-        held_s = sum(map(int, counts.groups())) / GIL_SAMPLES_PER_S
-        busy_s = sum(s - before.get(thread, 0) for thread, s in after.items())
-        run.report(
-            measured="gil", state="compacted", held_s=held_s, busy_s=round(busy_s, 2)
-        )
+    with gil_held(store.pid) as figures:
+        for query in run.queries:
+            if query.kind == "scan":
+                # A failure was already reported when the query was timed.
+                with contextlib.suppress(RuntimeError, OSError):
+                    store.send(query)
+    if figures:
+        run.report(measured="gil", state="compacted", **figures)
 
 
 @contextlib.contextmanager

@@ -5,7 +5,10 @@ Figures come from /proc and count the process and all its children.
 
 import contextlib
 import os
+import re
 import shutil
+import signal
+import subprocess
 import tempfile
 import threading
 import time
@@ -20,6 +23,7 @@ TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 SETTLE_STEP_S = 0.5
 SETTLE_STEPS_MAX = 240
 HEAP_STEP_S = 0.05
+GIL_SAMPLES_PER_S = 200
 
 # Benchmarks and tests push older entries, and faster, than the default limits allow.
 UNLIMITED = {
@@ -128,6 +132,45 @@ def runnable_s_of(pid: int) -> dict[str, float]:
         with contextlib.suppress(FileNotFoundError):  # a thread that has ended
             ran_ns, waited_ns, _ = (task / "schedstat").read_text().split()
             found[task.name] = (int(ran_ns) + int(waited_ns)) / 1e9
+    return found
+
+
+@contextlib.contextmanager
+def gil_held(pid: int) -> Iterator[dict[str, float]]:
+    """Sample with py-spy whether any thread holds the GIL during the block.
+
+    The record gets `held_s`, the time that the GIL was held, and `busy_s`, the total
+    time that threads ran or waited for a core. The waits count because a thread keeps
+    the GIL during them.
+    """
+    command = [
+        "py-spy", "record", f"--pid={pid}", f"--rate={GIL_SAMPLES_PER_S}", "--gil",
+        "--idle", "--nonblocking", "--format=raw", f"--output={os.devnull}",
+    ]  # fmt: skip
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as sampler:
+        sampler.stdout.readline()  # sampling has started
+        before, record = runnable_s_of(pid), {}
+        try:
+            yield record
+        finally:
+            after = runnable_s_of(pid)
+            sampler.send_signal(signal.SIGINT)
+        counts = re.search(r"Samples: (\d+) Errors: (\d+)", sampler.stdout.read())
+    # py-spy counts an error if a stack changes while being read. Only a thread that
+    # holds the GIL changes its stack, so errors count as samples with the GIL held.
+    if counts:
+        record["held_s"] = sum(map(int, counts.groups())) / GIL_SAMPLES_PER_S
+        busy_s = sum(s - before.get(thread, 0) for thread, s in after.items())
+        record["busy_s"] = round(busy_s, 2)
+
+
+def workers_of(pid: int) -> list[int]:
+    """Return the process ids of a store's workers, oldest first."""
+    found = []
+    for one in tree_of(pid):
+        with _unless_ended(one, pid):
+            if b"app.worker_process" in Path(f"/proc/{one}/cmdline").read_bytes():
+                found.append(one)
     return found
 
 
