@@ -25,7 +25,7 @@ from loki_py.base.runtime.lifecycle import Service
 from loki_py.distributor.backfill import Backfill
 from loki_py.distributor.hidden import HiddenEntries
 from loki_py.distributor.metrics import DistributorMetrics
-from loki_py.distributor.rate_limits import RateLimiter
+from loki_py.distributor.rate_limits import RateLimiter, Rates
 from loki_py.distributor.service import Distributor
 from loki_py.distributor.writes import StoreGroup, undivided
 from loki_py.model.backfill import BACKFILL_PATH
@@ -47,12 +47,14 @@ def distributor_component(
     if deletion.tombstones is not None:
         hidden = HiddenEntries(store, deletion.tombstones, metrics, base.clock)
         store, services["hidden-entries"] = hidden.push, hidden
+    limiter = cluster.routing.rate_limiter if cluster else RateLimiter()
+    rates = Rates(base.overrides, base.clock.monotonic_ns, limiter)
     distributor = Distributor(
         store,
         overrides=base.overrides,
         clock=base.clock,
         metrics=metrics,
-        rate_limiter=cluster.routing.rate_limiter if cluster else RateLimiter(),
+        rates=rates,
         group_wait_ns_max=own.group_wait_ns_max,
     )
     in_flight = BytesInFlight(own.inflight_bytes_max)
@@ -66,7 +68,7 @@ def distributor_component(
             "distributor-ring": cluster.rings.distributors,
             "loads": cluster.loads,
         }
-    backfill = backfill_of(base, ingesters, deletion, metrics, distributor)
+    backfill = backfill_of(base, ingesters, deletion, metrics, rates)
     routes: dict[str, ASGIApp] = {
         **dict.fromkeys(PUSH_ROUTES, PushRoute(pushes, LOKI)),
         **dict.fromkeys(
@@ -84,7 +86,7 @@ def backfill_of(
     ingesters: Ingesters,
     deletion: Deletion,
     metrics: DistributorMetrics,
-    live: Distributor | None = None,
+    live: Rates | None = None,
 ) -> Backfill:
     """Return the write path for old entries; it slows down while `live` gets pushes."""
     return Backfill(

@@ -1,13 +1,14 @@
 """Per-tenant ingestion rate limits, in bytes per second: one token bucket each."""
 
 import math
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from loki_py.base.encoding.checksum import crc32c
 from loki_py.base.runtime.lru import Lru
 from loki_py.cluster.protocols import RateShare, RateShares
-from loki_py.config.limits import Limits
+from loki_py.config.limits import Limits, Overrides
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import IngestionRateExceeded
 
@@ -173,3 +174,54 @@ class RateLimiter:
             entries_count=entries_count,
             size_bytes=size_bytes,
         )
+
+
+class Charge(NamedTuple):
+    """What a push takes from its tenant's rate; `body` is None if it came decoded."""
+
+    tenant: str
+    entries_count: int
+    size_bytes: int
+    streams_count: int = 1
+    body: BodyKey | None = None
+
+
+@dataclass(slots=True)
+class Rates:
+    """Applies the current rate limits. Methods are coroutines, so workers can call it.
+
+    Attributes:
+        pushes_count: how many pushes were charged or refused.
+    """
+
+    overrides: Overrides
+    monotonic_ns: Callable[[], int]
+    limiter: RateLimiter = field(default_factory=RateLimiter)
+    pushes_count: int = 0
+
+    async def take(self, charges: Sequence[Charge]) -> dict[int, IngestionRateExceeded]:
+        """Take each charge in turn; return the errors by position."""
+        now_ns, errors = self.monotonic_ns(), {}
+        self.pushes_count += len(charges)
+        for position, each in enumerate(charges):
+            try:
+                self.limiter.take(
+                    each.tenant,
+                    self.overrides.limits_of(each.tenant),
+                    entries_count=each.entries_count,
+                    size_bytes=each.size_bytes,
+                    streams_count=each.streams_count,
+                    now_ns=now_ns,
+                )
+            except IngestionRateExceeded as error:
+                errors[position] = error.with_traceback(None)
+                if each.body is not None:
+                    self.limiter.note_refused(
+                        each.tenant, each.body, error, now_ns=now_ns
+                    )
+        return errors
+
+    async def check_body(self, tenant: str, body: BodyKey) -> None:
+        """See `RateLimiter.check_body`."""
+        limits, now_ns = self.overrides.limits_of(tenant), self.monotonic_ns()
+        self.limiter.check_body(tenant, limits, body, now_ns=now_ns)

@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.lru import Lru
 from loki_py.base.runtime.scheduler import FairThreadPool
 from loki_py.base.runtime.tasks import Tasks, settle
 from loki_py.cluster.protocols import STORED, TOO_FAR_BEHIND, Discard, PushResult
@@ -34,7 +35,13 @@ from loki_py.distributor.groups import (
 )
 from loki_py.distributor.metrics import FORMAT, DistributorMetrics
 from loki_py.distributor.preparation import Preparation, Prepared, is_large, parts_of
-from loki_py.distributor.rate_limits import BodyKey, RateLimiter
+from loki_py.distributor.rate_limits import (
+    REMEMBERED_NS,
+    TENANTS_MAX,
+    BodyKey,
+    Charge,
+    Rates,
+)
 from loki_py.distributor.refusals import Refusals
 from loki_py.distributor.sender import NO_ORIGIN, Origin, Sender
 from loki_py.distributor.streams import under_policy
@@ -64,7 +71,7 @@ class Distributor:
         overrides: Overrides,
         metrics: DistributorMetrics,
         clock: Clock,
-        rate_limiter: RateLimiter | None = None,
+        rates: Rates | None = None,
         group_wait_ns_max: int = GROUP_WAIT_NS_MAX,
     ) -> None:
         self._overrides = overrides
@@ -76,8 +83,8 @@ class Distributor:
         )
         self._large = FairThreadPool(LARGE_THREADS, each_max=1, name="large-pushes")
         self._store_group, self._writes = store_group, Tasks()
-        self._rate_limiter = rate_limiter or RateLimiter()
-        self.pushes_count = 0
+        self._rates = rates or Rates(overrides, clock.monotonic_ns)
+        self._limited_until_ns = Lru[int](TENANTS_MAX)
 
     async def push(
         self,
@@ -102,14 +109,14 @@ class Distributor:
                 is harmless.
             Unavailable: the outcome is unknown; the client should try again.
         """
-        self.pushes_count += 1
         began_ns = self._clock.monotonic_ns()
         limits = self._overrides.limits_of(tenant)
         if policy:
             limits = under_policy(limits, policy)
         sender = Sender(tenant, push_format, limits.retention_period_ns, origin)
-        if not isinstance(source, EntryBatch):
-            self._check_retry(sender, limits, source.key)
+        was_limited = began_ns < (self._limited_until_ns.get(tenant) or began_ns)
+        if was_limited and not isinstance(source, EntryBatch):
+            await self._check_retry(sender, source.key)
         push = QueuedPush(sender, source, limits, self._clock.now_ns())
         parts, results = [], []
         for part, result in await self._stored(push):
@@ -125,11 +132,10 @@ class Distributor:
             took_ns = self._clock.monotonic_ns() - began_ns
             await asyncio.sleep(max(latency_ns - took_ns, 0) / NS_PER_S)
 
-    def _check_retry(self, sender: Sender, limits: Limits, key: BodyKey) -> None:
+    async def _check_retry(self, sender: Sender, key: BodyKey) -> None:
         """Refuse a body before it is decoded, if it is known to exceed the rate."""
-        now_ns = self._clock.monotonic_ns()
         try:
-            self._rate_limiter.check_body(sender.tenant, limits, key, now_ns=now_ns)
+            await self._rates.check_body(sender.tenant, key)
         except IngestionRateExceeded as error:
             self._count_limited(sender, error)
             raise
@@ -157,30 +163,48 @@ class Distributor:
         self, pushes: Sequence[Waiting[QueuedPush, Stored]], parts: Sequence[Prepared]
     ) -> "asyncio.Task[None] | None":
         """Store the pushes of one batch that pass the rate limit; see `PushGroups`."""
-        accepted, size_bytes = [], 0
+        charged, size_bytes = [], 0
         for waiting, part in zip(pushes, parts, strict=True):
             if waiting.done.cancelled():
                 continue
             try:
-                self._accept(waiting.push, [part])
+                charge = self._counted(waiting.push, [part])
             except Exception as error:  # noqa: BLE001  # re-raised by the waiting push
                 settle(waiting.done, error)
                 continue
-            if part.entries_count:
-                accepted.append((part, waiting.done))
+            if charge:
+                charged.append((charge, part, waiting))
                 size_bytes += part.size_bytes
             else:
                 settle(waiting.done, (part, STORED))
-        if not accepted:
+        if not charged:
             return None
-        storing = self._writes.start(store_pushes(self._store_group, accepted))
-        return storing if size_bytes < ENOUGH_BYTES * len(accepted) else None
+        storing = self._writes.start(self._store_within_rates(charged))
+        return storing if size_bytes < ENOUGH_BYTES * len(charged) else None
+
+    async def _store_within_rates(
+        self, charged: Sequence[tuple[Charge, Prepared, Waiting[QueuedPush, Stored]]]
+    ) -> None:
+        try:
+            errors = await self._rates.take([charge for charge, _, _ in charged])
+            for position, refusal in errors.items():
+                _, part, waiting = charged[position]
+                self._count_limited(waiting.push.sender, refusal, part)
+                settle(waiting.done, refusal)
+        except Exception as error:  # noqa: BLE001  # re-raised by the waiting pushes
+            for _, _, waiting in charged:
+                if not waiting.done.done():
+                    waiting.done.set_exception(error)
+        if accepted := [(part, w.done) for _, part, w in charged if not w.done.done()]:
+            await store_pushes(self._store_group, accepted)
 
     async def _stored_in_parts(
         self, push: QueuedPush, batch: EntryBatch
     ) -> list[Stored]:
         parts = await self._prepared_in_parts(push.sender.tenant, batch, push.limits)
-        self._accept(push, parts)
+        if charge := self._counted(push, parts):
+            first = next(part for part in parts if part.entries_count)
+            await self.take_from_rate(push.sender, charge, first)
         stored: list[Stored] = []
         for part in parts:
             result = STORED
@@ -212,11 +236,11 @@ class Distributor:
             accepted_bytes += parts[-1].size_bytes
         return parts
 
-    def _accept(self, push: QueuedPush, parts: Sequence[Prepared]) -> None:
-        """Count a push and apply the rate limit. Raises: IngestionRateExceeded."""
-        sender, source, limits, _ = push
+    def _counted(self, push: QueuedPush, parts: Sequence[Prepared]) -> Charge | None:
+        """Count a push in metrics; return its charge, unless it has no valid entry."""
+        sender, source = push.sender, push.source
         key = None if isinstance(source, EntryBatch) else source.key
-        accepted, entries_count, size_bytes = [], 0, 0
+        streams_count = entries_count = size_bytes = 0
         discards: list[tuple[Discard, str]] = []
         for part in parts:
             self._metrics.received(sender, part.received)
@@ -224,57 +248,40 @@ class Distributor:
             if part.refusals:
                 discards += part.refusals.discards
             if count := part.entries_count:
-                accepted.append(part)
+                streams_count = streams_count or part.streams_count
                 entries_count += count
                 size_bytes += part.size_bytes
         if discards:
             self._metrics.discarded(sender, discards)
-        if accepted:
-            self.take_from_rate(
-                sender, limits, entries_count, size_bytes, accepted[0], key=key
-            )
+        if not entries_count:
+            return None
+        return Charge(sender.tenant, entries_count, size_bytes, streams_count, key)
 
-    def take_from_rate(
-        self,
-        sender: Sender,
-        limits: Limits,
-        entries_count: int,
-        size_bytes: int,
-        first: Prepared | None = None,
-        *,
-        key: BodyKey | None = None,
+    async def take_from_rate(
+        self, sender: Sender, charge: Charge, first: Prepared | None = None
     ) -> None:
         """Apply the rate limit to a push; count and raise IngestionRateExceeded.
 
         Args:
             first: the first part of the push, if it was decoded.
         """
-        now_ns = self._clock.monotonic_ns()
-        try:
-            self._rate_limiter.take(
-                sender.tenant,
-                limits,
-                entries_count=entries_count,
-                size_bytes=size_bytes,
-                streams_count=first.streams_count if first else 1,
-                now_ns=now_ns,
-            )
-        except IngestionRateExceeded as error:
-            self._count_limited(sender, error, first.busiest_stream() if first else "")
-            if key is not None:
-                self._rate_limiter.note_refused(
-                    sender.tenant, key, error, now_ns=now_ns
-                )
-            raise
+        if errors := await self._rates.take([charge]):
+            self._count_limited(sender, errors[0], first)
+            raise errors.pop(0)
 
     def _count_limited(
-        self, sender: Sender, error: IngestionRateExceeded, example: str = ""
+        self,
+        sender: Sender,
+        error: IngestionRateExceeded,
+        first: Prepared | None = None,
     ) -> None:
+        until_ns = self._clock.monotonic_ns() + REMEMBERED_NS
+        self._limited_until_ns.put(sender.tenant, until_ns)
         limited = Discard(
             refusals.RATE_LIMITED,
             entries_count=error.entries_count,
             bytes=error.size_bytes,
-            example=example,
+            example=first.busiest_stream() if first else "",
         )
         self._metrics.discarded(sender, [(limited, "")])
 

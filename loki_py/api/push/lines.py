@@ -28,6 +28,7 @@ from loki_py.base.encoding.expansion import Expansion
 from loki_py.base.runtime.scheduler import WORKER_NICENESS, FairThreadPool
 from loki_py.cluster.protocols import TOO_FAR_BEHIND
 from loki_py.config.limits import Limits, Overrides
+from loki_py.distributor.rate_limits import Charge
 from loki_py.distributor.refusals import TOO_NEW, TOO_OLD
 from loki_py.distributor.sender import Origin, Sender
 from loki_py.distributor.service import Distributor
@@ -82,9 +83,8 @@ class _LinesStore:
             if refused_bytes:
                 sender = Sender(tenant, FORMAT, limits.retention_period_ns, origin)
                 size_bytes = max(size_bytes, refused_bytes)
-                self._distributor.take_from_rate(
-                    sender, limits, lines_count, size_bytes
-                )
+                charge = Charge(tenant, lines_count, size_bytes)
+                await self._distributor.take_from_rate(sender, charge)
             elif batch is not None:
                 await self._distributor.push(
                     tenant,
