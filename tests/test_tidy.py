@@ -26,6 +26,7 @@ LAYERS = {
         ["distributor", "ingester", "querier", "compaction", "ruler"],
         ["analysis", "importing", "lake"],
         ["api"],
+        ["workers"],
         ["app"],
         ["cli"],
         ["__main__"],
@@ -42,7 +43,7 @@ LAYERS = {
 
 # A module may do I/O only if the module or one of its parent packages is listed here.
 MAY_DO_IO = {
-    "__main__", "app", "api", "cli", "client", "storage",
+    "__main__", "app", "api", "cli", "client", "storage", "workers",
     "base.system", "base.runtime",
     "config.certificates", "config.overrides",
     "ring.kv", "ring.holders", "ring.holder_keys", "ring.identity", "ring.mirror",

@@ -1,6 +1,6 @@
 """The services behind the routes; `dependencies` passes them to route functions."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Protocol
 
@@ -74,7 +74,7 @@ class QuerierBackend:
     Attributes:
         patterns, deletions: None if the settings turn the feature off.
         lake: the object store with the Iceberg snapshots.
-        partial_source: returns that view of the ring; None in a single process.
+        partial_source: that view of the ring; None in a single process.
     """
 
     queries: Querier
@@ -86,7 +86,7 @@ class QuerierBackend:
     lake: ObjectStore
     views: SavedViews
     usage: StorageUsage
-    partial_source: Callable[[], PartialSource] | None
+    partial_source: PartialSource | None
 
     def restricted_to(self, policy: LabelPolicy) -> "QuerierBackend":
         """Return the services as a caller with this policy may use them.
@@ -102,9 +102,8 @@ class QuerierBackend:
 
     def allowing_partial(self) -> "QuerierBackend":
         """Return services that warn of absent ingesters; tails still fail."""
-        if self.partial_source is None:
+        if (source := self.partial_source) is None:
             return self
-        source = self.partial_source()
         return replace(
             self._with_queries(self.queries.reading(source)),
             patterns=self.patterns and replace(self.patterns, sources=source),
@@ -137,15 +136,16 @@ class Backends:
     """All backends; a backend is None if the process does not run its component.
 
     Attributes:
+        rings, status: None in a worker.
         feeder: also None if no feeder sources are configured.
     """
 
     process: Process
     overrides: Overrides
-    rings: Rings
-    status: StatusService
-    ingester: IngesterBackend | None
-    querier: QuerierBackend | None
-    compactor: CompactorBackend | None
-    ruler: RulerBackend | None
-    feeder: "FeederParts | None"
+    rings: Rings | None = None
+    status: StatusService | None = None
+    ingester: IngesterBackend | None = None
+    querier: QuerierBackend | None = None
+    compactor: CompactorBackend | None = None
+    ruler: RulerBackend | None = None
+    feeder: "FeederParts | None" = None

@@ -1,9 +1,10 @@
 """What all routes need from the process: tenants, security, metrics, clock."""
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
 from prometheus_client import CollectorRegistry
+from prometheus_client.registry import Collector
 from starlette.responses import PlainTextResponse
 
 from loki_py.api.auth.access import Caller, Guard
@@ -20,6 +21,7 @@ from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.lifecycle import Lifecycle
 from loki_py.base.runtime.logs import LogLevel
 from loki_py.base.runtime.metrics import RequestMetrics
+from loki_py.base.runtime.scheduler import Quotas
 from loki_py.config.schema import Config
 from loki_py.config.units import NS_PER_S
 from loki_py.distributor.refusal_log import RefusalLog
@@ -64,6 +66,7 @@ class ApiContext:
     refusals: RefusalLog | None = None
     login: Login | None = None
     honours_policy_header: bool = False
+    quotas: Quotas = field(default_factory=Quotas)
 
     @property
     def wants_audit(self) -> bool:
@@ -219,13 +222,18 @@ class TokenWatch:
 
 @dataclass(frozen=True, slots=True)
 class Process:
-    """The process-wide state that the admin routes show or change."""
+    """The process-wide state that the admin routes show or change.
+
+    Attributes:
+        with_workers: returns the metrics of the process and of its workers, added up.
+    """
 
     config: Config
     version: str
     registry: CollectorRegistry
     lifecycle: Lifecycle
     log_level: LogLevel
+    with_workers: Callable[[], Awaitable[Collector]] | None = None
 
     def readiness(self) -> PlainTextResponse:
         reason = self.lifecycle.reason_not_ready()

@@ -80,11 +80,11 @@ async def _overrides(request: LokiRequest) -> Overrides:
 
 
 async def _rings(request: LokiRequest) -> Rings:
-    return request.backends.rings
+    return _present(request.backends.rings)
 
 
 async def _status(request: LokiRequest) -> StatusService:
-    return request.backends.status
+    return _present(request.backends.status)
 
 
 async def _ingester(request: LokiRequest) -> IngesterBackend:

@@ -62,6 +62,10 @@ class Front:
             return True
         return (await self.routes()).has_route(path)
 
+    async def serves(self, scope: Scope) -> bool:
+        """Return whether a request is for one of our routes."""
+        return await self.has_route(_without_slashes(scope, self._pushes)["path"])
+
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if self._routes is None and scope["path"] not in {*self._pushes, *self._early}:
             await self.routes()

@@ -13,7 +13,12 @@ from starlette.types import Receive, Scope, Send
 from loki_py.api import docs
 from loki_py.api.backends import Backends
 from loki_py.api.context import ApiContext
-from loki_py.api.http.requests import LISTENER, ListenerState
+from loki_py.api.http.requests import (
+    FORMS_BYTES_MAX,
+    LISTENER,
+    RESPONSES_BYTES_MAX,
+    ListenerState,
+)
 from loki_py.api.http.responses import not_found
 from loki_py.api.openapi import LokiApi
 from loki_py.api.route import LokiRoute
@@ -53,14 +58,19 @@ class ApiServer:
             exception_handlers={404: self._redirect_or_404},
         )
         self._api.push_paths = tuple(push_paths)
-        self._listener = ListenerState(context, backends)
+        self._listener = ListenerState(
+            context,
+            backends,
+            forms=context.quotas.forms(FORMS_BYTES_MAX),
+            responses=context.quotas.responses(RESPONSES_BYTES_MAX),
+        )
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         scope[LISTENER] = self._listener
         await self._api(scope, receive, send)
 
     def has_route(self, path: str) -> bool:
-        return bool(self._routes_at(path))
+        return any(route.path_regex.match(path) for route in self.routes)
 
     def may_be_linked(self, path: str) -> bool:
         return all(route.is_safe for route in self._routes_at(path))

@@ -10,6 +10,9 @@ from loki_py.app.environment import Environment
 from loki_py.app.stores import WiredStore
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.lifecycle import ReadinessCheck, Service
+from loki_py.base.runtime.loop_lag import LoopLag
+from loki_py.base.runtime.mirror import Mirror
+from loki_py.base.runtime.scheduler import Quotas
 from loki_py.cluster.proofs.ignored_tenants import IgnoredTenants
 from loki_py.config.overrides import FileOverrides
 from loki_py.config.schema import Config
@@ -17,6 +20,8 @@ from loki_py.distributor.refusal_log import RefusalLog
 
 if TYPE_CHECKING:
     from loki_py.cluster.transport.dispatch import Calls
+    from loki_py.workers.link import Link
+    from loki_py.workers.pool import WorkerPool
 
 T_co = TypeVar("T_co", covariant=True)
 
@@ -29,6 +34,8 @@ class Base:
         roles: the names of the components that the process runs.
         instance_id: the name of the process among the members of a cluster.
         security_digests: `Credentials` keeps them current, for `SecurityProof`.
+        workers: None unless this is the main process of a store with workers.
+        main: the link to that process; None unless this is a worker.
     """
 
     config: Config
@@ -40,7 +47,12 @@ class Base:
     store: WiredStore
     refusals: RefusalLog
     ignored_tenants: IgnoredTenants
+    loop_lag: LoopLag
     security_digests: dict[str, bytes] = field(default_factory=dict)
+    mirror: Mirror = field(default_factory=Mirror)
+    quotas: Quotas = field(default_factory=Quotas)
+    workers: "WorkerPool | None" = None
+    main: "Link | None" = None
 
     @property
     def clock(self) -> Clock:

@@ -6,6 +6,7 @@ Each part gets all that it needs as arguments, from parts that were constructed 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 from loki_py.app.base import Base
 from loki_py.app.member_settings import index_lag_ns
@@ -57,7 +58,7 @@ class Cluster:
     """The parts that make a process a member; a `ring_pages.ClusterView`.
 
     Attributes:
-        pool: the clients of the ingesters in other processes.
+        pool, querier_pool: the clients of other ingesters, and of other queriers.
         own, membership: None without an ingester.
     """
 
@@ -65,6 +66,7 @@ class Cluster:
     network: Network
     rings: ProcessRings
     pool: IngesterPool
+    querier_pool: IngesterPool
     routing: Routing
     loads: LoadExchange
     proofs: Proofs
@@ -132,24 +134,18 @@ class Cluster:
             services["ring-repair"] = self.repairer
         return services
 
-    def query_shards(self) -> tuple[QueryShards, Service]:
-        """Return what shards large queries across all queriers, and its clients."""
-        base, queriers = self.base, self.rings.queriers
-        pool = IngesterPool(
-            base.config.ingester_client,
-            network=self.network,
-            clock=base.clock,
-            caller=CallerIdentity(self.rings.ingesters.settings.placement),
-        )
+    def query_shards(self) -> QueryShards:
+        """Return what shards large queries across all queriers."""
+        queriers = self.rings.queriers
 
         def peers() -> Sequence[Peer]:
             return [
-                pool.peer_of(instance)
+                self.querier_pool.peer_of(instance)
                 for instance in queriers.watcher.writable()
                 if instance.instance_id != queriers.own_id
             ]
 
-        return QueryShards(queriers.own_id, peers, base.clock), pool
+        return QueryShards(queriers.own_id, peers, self.base.clock)
 
     async def _open_disk(self) -> None:
         if self.own is not None:
@@ -162,12 +158,10 @@ def cluster_of(base: Base, new_ingester: NewIngester) -> Cluster:
     config, network = base.config, base.environment.network()
     rings = rings_of(base)
     ring, placement = rings.ingesters, rings.ingesters.settings.placement
-    pool = IngesterPool(
-        config.ingester_client,
-        network=network,
-        clock=base.clock,
-        caller=CallerIdentity(placement, ring.stamp),
+    new_pool = partial(
+        IngesterPool, config.ingester_client, network=network, clock=base.clock
     )
+    pool = new_pool(caller=CallerIdentity(placement, ring.stamp))
     routing = routing_of(base, rings)
     proofs = proofs_of(base, rings, pool)
     own = None
@@ -198,6 +192,7 @@ def cluster_of(base: Base, new_ingester: NewIngester) -> Cluster:
         network=network,
         rings=rings,
         pool=pool,
+        querier_pool=new_pool(caller=CallerIdentity(placement)),
         routing=routing,
         loads=load_exchange_of(base, routing, pool, own.ingester if own else None),
         proofs=proofs,

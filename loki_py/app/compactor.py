@@ -48,6 +48,13 @@ def compactor_component(
         from loki_py.app.lake import tables_of  # noqa: PLC0415  # rarely needed
 
         tables, sinks = tables_of(base, jobs, metrics.failures, owns)
+
+    def on_changed(tenant: str) -> None:
+        if reads:
+            reads.reader.index.refresh_listing(tenant)
+        if base.workers:
+            base.workers.index_changed(tenant)
+
     context = CompactorContext(
         base.store.store,
         jobs,
@@ -58,7 +65,7 @@ def compactor_component(
         closed_ns=own.closed_ns,
         delay_ns=own.grace_ns,
         tables=tables,
-        on_changed=reads.reader.index.refresh_listing if reads else lambda _: None,
+        on_changed=on_changed,
     )
     compactor = Compactor(
         context,

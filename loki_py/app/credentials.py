@@ -43,6 +43,7 @@ class Credentials:
         self._tokens = TokenRegistry(settings.tokens, settings.tokens_file)
         if settings.tokens_file:
             self.loads["tokens"] = partial(self._reload, self._tokens)
+        base.mirror.add_files("tokens", self._tokens)
         issuers = [
             Issuer(each, self._source_of(each), Roles(each))
             for each in (settings.all_issuers if settings.enabled else ())
@@ -59,6 +60,12 @@ class Credentials:
         verify = self._verifier.verify if self._verifier else None
         resume = self.login.sessions.principal_of if self.login else None
         return Guard(tenancy, self._tokens.find, verify, resume)
+
+    async def look_for(self, issuer: str, key_id: str) -> None:
+        """Fetch keys for a worker, and send them to it; see `Discovery.look_for`."""
+        assert self._base.workers is not None
+        await self._discoveries[issuer].look_for(key_id)
+        await self._base.workers.synchronize(wait_s_max=0)
 
     def _reload(self, source: TokenRegistry | KeyFile) -> None:
         before = source.contents
@@ -92,9 +99,17 @@ class Credentials:
                 name = f"jwks:{path}" if self._files else "jwks"
                 self._files[path] = KeyFile(path)
                 self.loads[name] = partial(self._reload, self._files[path])
+                self._base.mirror.add_files(name, self._files[path])
             return self._files[path]
         if config.issuer not in self._discoveries:
-            found = Discovery(config, self._folder, self._status)
+            main = self._base.main
+            look = (
+                partial(main.proxy(Credentials).look_for, config.issuer)
+                if main
+                else None
+            )
+            found = Discovery(config, self._folder, self._status, look)
+            self._base.mirror.add_files(config.issuer, found)
             self._discoveries[config.issuer] = found
             self.services[f"discovery-{len(self._discoveries)}"] = found
         return self._discoveries[config.issuer]

@@ -36,12 +36,14 @@ def deletion_of(base: Base, cluster: "Cluster | None") -> Deletion:
         return Deletion()
     stored = DeleteStore(base.store.store)
     tombstones = ActiveTombstones(stored, overrides, clock)
+
+    def changed(tenant: str | None = None) -> None:
+        tombstones.changed(tenant)
+        if base.workers:
+            base.workers.deletions_changed(tenant)
+
     services, notify = notifications_of(
-        base,
-        cluster,
-        "deletion",
-        changed=tombstones.changed,
-        all_changed=tombstones.all_changed,
+        base, cluster, "deletion", changed=changed, all_changed=changed
     )
     requests = Deletions(
         stored, overrides, clock, own.cancel_ns, own.delete_interval_ns_max, notify

@@ -4,7 +4,6 @@ from starlette.types import ASGIApp
 
 from loki_py.api.backends import DistributorBackend
 from loki_py.api.context import ApiContext
-from loki_py.api.http.bodies import BytesInFlight
 from loki_py.api.push.backfill import backfill_route
 from loki_py.api.push.bodies import PushCaps
 from loki_py.api.push.grpc_calls import OTLP_ROUTE, PushMethod
@@ -25,9 +24,8 @@ from loki_py.base.runtime.lifecycle import Service
 from loki_py.distributor.backfill import Backfill
 from loki_py.distributor.hidden import HiddenEntries
 from loki_py.distributor.metrics import DistributorMetrics
-from loki_py.distributor.rate_limits import RateLimiter, Rates
+from loki_py.distributor.rate_limits import Rates
 from loki_py.distributor.service import Distributor
-from loki_py.distributor.writes import StoreGroup, undivided
 from loki_py.model.backfill import BACKFILL_PATH
 
 
@@ -39,16 +37,11 @@ def distributor_component(
 ) -> Component[DistributorBackend]:
     own = with_bounded_pushes(base.config.distributor, base.environment.memory_bytes())
     metrics = DistributorMetrics(base.registry, base.refusals)
-    cluster = ingesters.cluster
-    store: StoreGroup = (
-        cluster.replicas.sink.push if cluster else undivided(ingesters.sink)
-    )
+    cluster, store, rates = ingesters.cluster, ingesters.store_group, ingesters.rates
     services: dict[str, Service] = {**deletion.services}
     if deletion.tombstones is not None:
         hidden = HiddenEntries(store, deletion.tombstones, metrics, base.clock)
         store, services["hidden-entries"] = hidden.push, hidden
-    limiter = cluster.routing.rate_limiter if cluster else RateLimiter()
-    rates = Rates(base.overrides, base.clock.monotonic_ns, limiter)
     distributor = Distributor(
         store,
         overrides=base.overrides,
@@ -57,7 +50,7 @@ def distributor_component(
         rates=rates,
         group_wait_ns_max=own.group_wait_ns_max,
     )
-    in_flight = BytesInFlight(own.inflight_bytes_max)
+    in_flight = base.quotas.pushes(own.inflight_bytes_max)
     caps = PushCaps(own.body_bytes_max, own.decoded_bytes_max, in_flight)
     exports = otlp_acceptor(distributor, base.overrides, api, caps, own.otlp_config)
     pushes = loki_acceptor(distributor, api, caps)

@@ -25,6 +25,8 @@ from loki_py.storage.cache import CacheMetrics, SharedCache
 
 if TYPE_CHECKING:
     from loki_py.cluster.transport.network import Network
+    from loki_py.workers.link import Link
+    from loki_py.workers.pool import Child
 
 
 class Environment(Protocol):
@@ -49,6 +51,9 @@ class Environment(Protocol):
 
     def job_runner_of(self, config: Config, instance_id: str) -> JobRunner:
         """Return the runner for a compactor's jobs."""
+
+    async def spawn_worker(self, link: "Link", *, threads_count: int) -> "Child":
+        """Start a worker process, and connect the link to it. Raises: OSError."""
 
     def terminate(self) -> None:
         """Begin a clean stop of the process."""
@@ -92,6 +97,11 @@ class SystemEnvironment:
         from loki_py.cluster.transport.network import TcpNetwork
 
         return TcpNetwork()
+
+    async def spawn_worker(self, link: "Link", *, threads_count: int) -> "Child":
+        from loki_py.app.worker_sockets import spawn
+
+        return await spawn(link, threads_count=threads_count)
 
     # ruff: enable[PLC0415]
 

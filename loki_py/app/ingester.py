@@ -1,7 +1,8 @@
 """Construct the ingester of a process, and the view of all ingesters."""
 
 import asyncio
-from dataclasses import dataclass
+from collections.abc import Callable
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -11,15 +12,18 @@ from prometheus_client import Counter
 from loki_py.analysis.patterns.querier import OneInstance
 from loki_py.analysis.patterns.service import PatternService
 from loki_py.analysis.patterns.store import PatternStore, UnstoredCounts
+from loki_py.api.backends import PartialSource
 from loki_py.app.base import Base, Component
 from loki_py.app.installation import id_in_directory
 from loki_py.app.machine import with_bounded_heads
 from loki_py.app.member_settings import disk_folders_of, index_lag_ns, is_clustered
 from loki_py.app.membership import Shutdown
 from loki_py.app.volumes import Volumes
+from loki_py.app.worker_settings import threads_count_of
 from loki_py.base.runtime.clock import new_ulid
 from loki_py.base.runtime.lifecycle import Hooks, Service
 from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.scheduler import FairSemaphore
 from loki_py.cluster.protocols import (
     EntryFeed,
     EntrySink,
@@ -27,14 +31,19 @@ from loki_py.cluster.protocols import (
     LocalCopies,
     PatternSources,
 )
+from loki_py.distributor.rate_limits import Rates
+from loki_py.distributor.writes import StoreGroup, undivided
 from loki_py.errors import LokiError
 from loki_py.ingester.admission import OwnershipOf, owns_everything
 from loki_py.ingester.history_files import HistoryFiles
 from loki_py.ingester.intake import Claimant
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.service import Ingester, IngesterSettings
+from loki_py.querier.exec.division import Delegates
 from loki_py.querier.exec.executor import QueryExecutor
+from loki_py.querier.exec.shards import QueryShards
 from loki_py.querier.memory import QueryMemory
+from loki_py.querier.tail.service import TailSlots
 from loki_py.ring.history import History
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.filesystem import FilesystemStore
@@ -84,48 +93,73 @@ class Patterns:
         self.store.close()
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Ingesters:
-    """One interface to all ingesters, in a cluster or in a single process.
+    """One interface to all ingesters: in a single process, a cluster or a worker.
 
     Attributes:
         own: the ingester of this process, if it has one.
-        cluster: None for a single process.
+        cluster: None for a single process, and for a worker.
+        backlog_source, partial_source: read for new tails, and for partial responses.
+        on_lost: see `Sources`.
         executor, memory: for all query work of the process, also that of its ingester
             for other processes.
     """
 
-    own: Ingester | None
-    cluster: "Cluster | None"
+    own: Ingester | None = None
+    cluster: "Cluster | None" = None
     sink: EntrySink
+    store_group: StoreGroup
+    rates: Rates
     source: EntrySource
+    backlog_source: EntrySource
+    partial_source: PartialSource | None = None
+    on_lost: Callable[[str], None] | None = None
     patterns: PatternSources
     feed: EntryFeed
-    copies: LocalCopies
+    tail_slots: TailSlots = field(default_factory=TailSlots)
     executor: QueryExecutor
     memory: QueryMemory
+    shards: QueryShards | None = None
+
+    @property
+    def copies(self) -> LocalCopies:
+        found = self.cluster.replicas.copies if self.cluster else self.own
+        assert found is not None
+        return found
+
+
+def query_resources_of(
+    base: Base, delegates: Delegates | None
+) -> tuple[QueryExecutor, QueryMemory]:
+    querier = base.config.querier
+    executor = QueryExecutor(
+        threads_count=threads_count_of(base.config),
+        concurrent_max=querier.concurrent_max,
+        outstanding_max=base.config.frontend.outstanding_max,
+        slots=base.main.proxy(FairSemaphore) if base.main else None,
+        delegates=delegates,
+    )
+    total_bytes = querier.memory_bytes_max or base.environment.memory_bytes() // 2
+    return executor, QueryMemory(total_bytes, new_quota=base.quotas.queries)
 
 
 def ingesters_of(base: Base, patterns: Patterns | None) -> Ingesters:
-    querier = base.config.querier
-    executor = QueryExecutor(
-        threads_count=querier.threads_count,
-        concurrent_max=querier.concurrent_max,
-        outstanding_max=base.config.frontend.outstanding_max,
+    executor, memory = query_resources_of(
+        base, base.workers.scans if base.workers else None
     )
-    memory = QueryMemory(
-        querier.memory_bytes_max or base.environment.memory_bytes() // 2
-    )
+    new_rates = partial(Rates, base.overrides, base.clock.monotonic_ns)
     if not is_clustered(base.config):
         own = _ingester_of(base, patterns, ownership=owns_everything, claims=None)
         return Ingesters(
             own=own,
-            cluster=None,
             sink=own,
+            store_group=undivided(own),
+            rates=new_rates(),
             source=own,
+            backlog_source=own,
             patterns=OneInstance(own, lambda: own.missing),
             feed=own,
-            copies=own,
             executor=executor,
             memory=memory,
         )
@@ -137,10 +171,16 @@ def ingesters_of(base: Base, patterns: Patterns | None) -> Ingesters:
         own=cluster.own.ingester if cluster.own else None,
         cluster=cluster,
         sink=cluster.replicas.sink,
+        store_group=cluster.replicas.sink.push,
+        rates=new_rates(cluster.routing.rate_limiter),
         source=cluster.replicas.source,
+        # A new tail gets no further copy of an entry that its hub has had before.
+        backlog_source=cluster.replicas.source.waiting_for_all(),
+        partial_source=cluster.replicas.source.allowing_partial(),
+        on_lost=cluster.replicas.source.suspect,
         patterns=cluster.replicas.source,
         feed=cluster.replicas.feed,
-        copies=cluster.replicas.copies,
+        shards=cluster.query_shards(),
         executor=executor,
         memory=memory,
     )
@@ -218,4 +258,5 @@ def _ingester_of(
         patterns=patterns.counter if patterns else None,
         ownership=ownership,
         claims=claims,
+        write_packs=base.workers.packs.write if base.workers else None,
     )

@@ -1,6 +1,12 @@
 """Check the selectors in limits, which the configuration alone cannot parse."""
 
+from pathlib import Path
+
+from prometheus_client import CollectorRegistry
+
 from loki_py.config.limits import Limits
+from loki_py.config.overrides import FileOverrides
+from loki_py.config.schema import Config
 from loki_py.errors import ConfigInvalid, QueryInvalid
 from loki_py.logql.parser import parse_selector
 
@@ -21,3 +27,14 @@ def check_selectors(limits: Limits) -> None:
                 parse_selector(selector, allows_any=True)
             except QueryInvalid as error:
                 raise ConfigInvalid(f"{name}: selector {selector!r}: {error}") from None
+
+
+def overrides_of(config: Config, registry: CollectorRegistry) -> FileOverrides:
+    """Return the tenants' limits, which pass these checks whenever they are read."""
+    return FileOverrides(
+        [Path(path) for path in config.runtime.file.split(",") if path],
+        config.limits,
+        period_ns=config.runtime.period_ns,
+        registry=registry,
+        check=check_selectors,
+    )

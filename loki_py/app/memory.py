@@ -1,4 +1,4 @@
-"""Make allocators keep freed memory.
+"""Tune the interpreter for a server, and make allocators keep freed memory.
 
 Every push allocates and frees a few buffers of a megabyte. By default, the allocators
 return such memory to the system at once, and the system zeroes it before each reuse.
@@ -7,10 +7,20 @@ With those defaults, this costs a third of the CPU time of pushes
 """
 
 import ctypes
+import gc
 import os
+import sys
 
 GC_THRESHOLDS = (50_000, 50, 50)
 """High thresholds make garbage collection rare; requests leave few objects behind."""
+
+SWITCH_INTERVAL_S = 0.001
+"""How long a thread may hold the GIL while others wait for it.
+
+The event loop thread handles all requests, and needs the GIL several times per request.
+With Python's default of 5 ms and two busy threads, one round trip in twenty takes 35 to
+50 ms instead of 1 to 3 ms. With 0.5 ms, queries need a tenth more CPU than with 1 ms.
+"""
 
 _MALLOPT_TRIM_THRESHOLD = -1
 _MALLOPT_MMAP_THRESHOLD = -3
@@ -29,6 +39,20 @@ _ENVIRONMENT = {
     # numpy starts a busy-waiting thread per core for linear algebra, which we never do.
     "OPENBLAS_NUM_THREADS": "1",
 }
+
+
+def prepare_server() -> None:
+    """Configure Python for a process that serves, before libraries are imported."""
+    gc.disable()  # objects created at startup are long-lived
+    sys.setswitchinterval(SWITCH_INTERVAL_S)
+    keep_freed_memory()
+
+
+def start_collecting() -> None:
+    """Collect garbage again, except among the objects that exist now."""
+    gc.freeze()
+    gc.set_threshold(*GC_THRESHOLDS)
+    gc.enable()
 
 
 def keep_freed_memory() -> None:

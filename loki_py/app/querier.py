@@ -12,6 +12,7 @@ from loki_py.api.backends import QuerierBackend
 from loki_py.app.base import Base, Component
 from loki_py.app.deletion import Deletion
 from loki_py.app.ingester import Ingesters, Patterns
+from loki_py.app.member_settings import is_clustered
 from loki_py.base.runtime.lifecycle import Hooks, Service
 from loki_py.config.limits import Overrides
 from loki_py.querier.exec.served import ServedLeaves, ShardCalls
@@ -20,7 +21,7 @@ from loki_py.querier.limits import oldest_ns_of
 from loki_py.querier.metadata.service import IndexQuerier
 from loki_py.querier.metrics import QueryMetrics
 from loki_py.querier.result_cache import ResultCache
-from loki_py.querier.service import Querier
+from loki_py.querier.service import Forward, Querier
 from loki_py.querier.sources.catalog import Sources
 from loki_py.querier.sources.federation import FederatedOverrides, FederatedSources
 from loki_py.querier.sources.packs import StoreReader
@@ -38,6 +39,9 @@ class ReadPath:
         own, limits_of = base.config.querier, base.overrides.limits_of
         self._clock = base.clock
         self._warnings = base.ignored_tenants.warnings
+        self.limits: Overrides = base.overrides
+        if own.takes_several_tenants:
+            self.limits = FederatedOverrides(base.overrides)
         self.deletion = deletion
         self.reader = StoreReader(
             base.store.reads,
@@ -47,15 +51,12 @@ class ReadPath:
         if ingesters.own is not None:
             ingesters.own.on_flushed(self.reader.index.index_added)
         kind = FederatedSources if own.takes_several_tenants else Sources
-        on_lost = (
-            ingesters.cluster.replicas.source.suspect if ingesters.cluster else None
-        )
         self.executor, self._memory = ingesters.executor, ingesters.memory
         self._is_serving = bool(ingesters.cluster and ingesters.own)
         self.sources = kind(
             [ingesters.source],
             self.reader,
-            on_lost,
+            ingesters.on_lost,
             deletion.tombstones,
             coordinate=self.executor.coordinate,
             oldest_ns_of=lambda tenant: oldest_ns_of(
@@ -77,6 +78,7 @@ class ReadPath:
         *,
         results: ResultCache | None = None,
         shards: QueryShards | None = None,
+        forward: Forward | None = None,
     ) -> Querier:
         return Querier(
             self.sources,
@@ -88,6 +90,7 @@ class ReadPath:
             shards=shards,
             metrics=self._metrics,
             warnings=self._warnings,
+            forward=forward,
         )
 
     async def _start(self) -> None:
@@ -101,17 +104,19 @@ class ReadPath:
 
 
 def querier_component(
-    base: Base, ingesters: Ingesters, reads: ReadPath, patterns: Patterns | None
+    base: Base,
+    ingesters: Ingesters,
+    reads: ReadPath,
+    patterns: Patterns | None,
+    forward: Forward | None = None,
 ) -> Component[QuerierBackend]:
     own, overrides, clock = base.config.querier, base.overrides, base.clock
     cluster, executor = ingesters.cluster, reads.executor
-    limits = FederatedOverrides(overrides) if own.takes_several_tenants else overrides
-    shards, clients = cluster.query_shards() if cluster else (None, None)
-    querier = reads.new_querier(limits, results=reads.results, shards=shards)
-    backlogs = reads.new_querier(overrides)
-    if cluster:
-        # A new tail gets no further copy of an entry that its hub has had before.
-        backlogs = backlogs.reading(cluster.replicas.source.waiting_for_all())
+    limits = reads.limits
+    querier = reads.new_querier(
+        limits, results=reads.results, shards=ingesters.shards, forward=forward
+    )
+    backlogs = reads.new_querier(overrides).reading(ingesters.backlog_source)
     tails = TailQuerier(
         ingesters.feed,
         backlogs,
@@ -120,10 +125,15 @@ def querier_component(
         clock,
         TailMetrics(base.registry),
         own.tail_ns_max,
+        slots=ingesters.tail_slots,
     )
     pattern_querier = None
     if patterns is not None:
-        factor = base.config.common.replication_factor if cluster else math.inf
+        factor = (
+            base.config.common.replication_factor
+            if is_clustered(base.config)
+            else math.inf
+        )
         pattern_querier = PatternQuerier(
             ingesters.patterns, patterns.store, reads.deletion.tombstones, factor
         )
@@ -137,10 +147,10 @@ def querier_component(
         lake=base.store.store,
         views=SavedViews(base.store.store, clock),
         usage=StorageUsage(base.store.store, reads.reader.index),
-        partial_source=cluster.replicas.source.allowing_partial if cluster else None,
+        partial_source=ingesters.partial_source,
     )
-    if clients is None:
+    if cluster is None:
         return Component(backend, reads.services)
     leaves = ServedLeaves(executor, ingesters.memory, reads.results)
-    services = {**reads.services, "querier-clients": clients}
+    services = {**reads.services, "querier-clients": cluster.querier_pool}
     return Component(backend, services, calls=[ShardCalls(reads.sources, leaves)])

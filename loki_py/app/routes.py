@@ -13,22 +13,14 @@ from loki_py.api.admin import process as admin
 from loki_py.api.auth.gates import Access
 from loki_py.api.backends import Backends
 from loki_py.api.context import ApiContext
-from loki_py.api.query import index, insights, labels, tail, usage, views
-from loki_py.api.query import queries as query
+from loki_py.api.query import usage, views
+from loki_py.api.query.routers import READS
 from loki_py.api.route import LokiRoute
 from loki_py.api.server import ApiServer
 
 ROUTERS: Mapping[str, Sequence[APIRouter]] = {
     "ingester": [admin.actions, ring.actions],
-    "querier": [
-        query.router,
-        labels.router,
-        index.router,
-        insights.router,
-        tail.router,
-        views.router,
-        usage.router,
-    ],
+    "querier": [*READS, views.router, usage.router],
     "deletion": [deletes.router],
     "compactor": [compactor.router, compactor.actions],
     "ruler": [rules.router, rules.trials],

@@ -69,6 +69,7 @@ class Security(NamedTuple):
     certificates: Certificates
     services: Mapping[str, Service]
     errors: Mapping[str, str]
+    credentials: Credentials
 
 
 def security_of(base: Base, is_running: Callable[[], bool]) -> Security:
@@ -88,10 +89,13 @@ def security_of(base: Base, is_running: Callable[[], bool]) -> Security:
     loads: dict[str, Callable[[], None]] = {}
     if files := dict(files_in(config.model_dump(by_alias=True), _CERTIFICATES)):
         loads["expiry"] = ExpiryWatch(files, clock, registry).load
-    certificates = _certificates_of(config)
+    certificates = _certificates_of(base)
     names = "certificates", "syslog_certificates"
     loads |= {n: each.load for n, each in zip(names, certificates, strict=True) if each}
-    audit = AuditLog(settings.audit_file, clock, has_reads=settings.audit_reads)
+    of_main = base.main.proxy(AuditLog) if base.main else None
+    audit = AuditLog(
+        settings.audit_file, clock, has_reads=settings.audit_reads, of_main=of_main
+    )
     if audit.file and audit.has_reads:
         loads["audit"] = audit.check_file
     credentials = Credentials(base, status)
@@ -117,17 +121,23 @@ def security_of(base: Base, is_running: Callable[[], bool]) -> Security:
         refusals=base.refusals,
         login=credentials.login,
         honours_policy_header=config.lbac.enabled,
+        quotas=base.quotas,
     )
-    return Security(context, certificates, services, status.errors)
+    return Security(context, certificates, services, status.errors, credentials)
 
 
-def _certificates_of(config: Config) -> Certificates:
-    http, syslog = config.server.http_tls_config, config.syslog.tls_config
-    needs_tls_1_3 = config.server.tls_min_version == "VersionTLS13"
-    return Certificates(
-        ServerCertificates(http, needs_tls_1_3=needs_tls_1_3) if http.is_on else None,
-        ServerCertificates(syslog, is_one_way=True) if syslog.is_on else None,
-    )
+def _certificates_of(base: Base) -> Certificates:
+    server, http, syslog = base.config.server, None, None
+    if server.http_tls_config.is_on:
+        http = ServerCertificates(
+            server.http_tls_config,
+            needs_tls_1_3=server.tls_min_version == "VersionTLS13",
+            given=base.mirror.received.get("certificates", ()),
+        )
+        base.mirror.add_files("certificates", http)
+    if base.config.syslog.tls_config.is_on and base.main is None:
+        syslog = ServerCertificates(base.config.syslog.tls_config, is_one_way=True)
+    return Certificates(http, syslog)
 
 
 def security_warnings(config: Config) -> Iterator[tuple[str, str]]:

@@ -13,6 +13,7 @@ from loki_py.app.etcd_servers import EtcdProbe
 from loki_py.app.file_checks import file_checks_of, run_checks
 from loki_py.app.member_settings import disk_folders_of
 from loki_py.app.probes import Probe
+from loki_py.app.worker_settings import automatic_count
 from loki_py.base.runtime.lifecycle import ReadinessCheck
 from loki_py.base.runtime.tasks import in_own_thread
 from loki_py.compaction.service import Compactor
@@ -124,6 +125,16 @@ class SelfCheck:
         if not (self.ingester and self.ingester.disk_error):
             yield Kind.DISK_NEARLY_FULL, ", ".join(texts)
         yield Kind.TENANTS_MIXED, self.base.ignored_tenants.problem()
+        if self.base.workers is not None:
+            yield Kind.WORKER_ENDED, self.base.workers.problem()
+        elif (load := self.base.loop_lag.load).is_bound_by_loop and self._has_room():
+            used = f"it uses {load.process_cores:.1f} cores"
+            yield Kind.CORES_UNUSED, f"{used}, and {load.free_cores:.1f} are idle"
+
+    def _has_room(self) -> bool:
+        """Whether `auto` would start workers, and they would get requests."""
+        serves = not self.base.roles.isdisjoint({"distributor", "querier"})
+        return serves and automatic_count(self.base.environment.memory_bytes()) > 0
 
     def _of_files(self) -> Findings:
         yield Kind.OVERRIDES_NOT_RELOADED, self.base.overrides.error

@@ -10,41 +10,34 @@ import asyncio
 import contextlib
 import functools
 import gc
-import signal
 import socket
 import time
 from collections.abc import AsyncIterator, Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any
 
 import polars as pl
-import uvicorn
 from starlette.concurrency import run_in_threadpool
 
-from loki_py.api.http.path_prefix import with_path_prefix
-from loki_py.app.http_protocol import ClientTimeouts, HttpProtocol
-from loki_py.app.machine import check_address_space, keep_private, raise_files_max
-from loki_py.app.memory import GC_THRESHOLDS, give_back_free_memory
-from loki_py.app.stop_deadline import StopDeadline
-from loki_py.app.websockets import (
-    MESSAGE_BYTES_MAX,
-    PING_S,
-    PONG_S_MAX,
-    WebSocketProtocol,
+from loki_py.api.front import Front
+from loki_py.app.http_server import (
+    HttpServer,
+    QuietServer,
+    http_settings,
+    listen,
+    watch_client_cas,
 )
+from loki_py.app.machine import check_address_space, keep_private, raise_files_max
+from loki_py.app.memory import give_back_free_memory, start_collecting
+from loki_py.app.stop_deadline import StopDeadline
 from loki_py.app.wiring import Wired, wire
 from loki_py.base.kernels.sandbox import compiled, release_memories
-from loki_py.base.runtime.lifecycle import Lifecycle, ServiceState
+from loki_py.base.runtime.lifecycle import ServiceState
 from loki_py.base.runtime.logs import LogLevel, logger_of
 from loki_py.base.runtime.scheduler import loop_threads_count
 from loki_py.base.runtime.tasks import end_task, supervise, unrecoverable
-from loki_py.base.system.listening import bound_socket
-from loki_py.config.certificates import ServerCertificates
 from loki_py.config.schema import Config
-from loki_py.config.units import NS_PER_S
 from loki_py.errors import LokiError
 
-BACKLOG = 2_048
 FULL_GC_S = 600
 """The interval of forced full garbage collections. Python collects old objects only
 when their number grows, which does not happen under a steady load. But a few old
@@ -77,17 +70,20 @@ def serve(config: Config, log_level: LogLevel) -> int:
     check_address_space()
     keep_private(config)
     wired = wire(config, log_level)
-    gc.freeze()
-    gc.set_threshold(*GC_THRESHOLDS)
-    gc.enable()
-    import uvloop  # noqa: PLC0415  # not available on every platform
-
+    start_collecting()
     deadline = _deadline_of(wired)
-    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-        threads = ThreadPoolExecutor(loop_threads_count(), "loop")
-        runner.get_loop().set_default_executor(threads)
+    with event_loop() as runner:
         deadline.status = runner.run(_serve(config, wired, deadline.start))
     return deadline.status
+
+
+def event_loop() -> asyncio.Runner:
+    import uvloop  # noqa: PLC0415  # not available on every platform
+
+    runner = asyncio.Runner(loop_factory=uvloop.new_event_loop)
+    threads = ThreadPoolExecutor(loop_threads_count(), "loop")
+    runner.get_loop().set_default_executor(threads)
+    return runner
 
 
 def _deadline_of(wired: Wired) -> StopDeadline:
@@ -115,9 +111,9 @@ async def _serve(
     settings = config.server
     admin = None
     try:
-        listening = _listen(settings.http_listen_address, settings.http_listen_port)
+        listening = listen(settings.http_listen_address, settings.http_listen_port)
         if wired.admin_app is not None:
-            admin = _listen(settings.admin_listen_address, settings.admin_listen_port)
+            admin = listen(settings.admin_listen_address, settings.admin_listen_port)
     except OSError as error:
         _log.error("cannot listen", error=error.strerror)
         return 1
@@ -133,8 +129,8 @@ async def _admin_listener(
     if listening is None:
         yield
         return
-    server = _QuietServer(_http_settings(config, wired, wired.admin_app))
-    _watch_client_cas(server, wired.certificates)
+    server = QuietServer(http_settings(config, wired.certificates, wired.admin_app))
+    watch_client_cas(server, wired.certificates)
 
     async def run() -> None:
         with unrecoverable():
@@ -153,12 +149,14 @@ async def _admin_listener(
 async def _serve_on(
     listening: socket.socket, config: Config, wired: Wired, on_stop: Callable[[], None]
 ) -> int:
-    server = _HttpServer(_http_settings(config, wired, wired.app), wired.lifecycle)
-    _watch_client_cas(server, wired.certificates)
+    server = HttpServer(
+        http_settings(config, wired.certificates, wired.app), wired.lifecycle
+    )
+    watch_client_cas(server, wired.certificates)
     with listening:
         address, port = listening.getsockname()[:2]
         _log.info("listening", address=address, port=port, target=config.target)
-        http = asyncio.create_task(server.serve(sockets=[listening]))
+        http = asyncio.create_task(_accept(listening, server, wired))
         try:
             page = {"page": _web_ui_url(config)} if wired.has_web_ui else {}
             status = await _run(wired, http, page)
@@ -169,6 +167,22 @@ async def _serve_on(
     status = status if stopped_cleanly else 1
     _log.info("stopped", status=status)
     return status
+
+
+async def _accept(listening: socket.socket, server: HttpServer, wired: Wired) -> None:
+    """Serve connections until a stop begins, or have the workers serve them."""
+    if wired.workers is None:
+        await server.serve(sockets=[listening])
+        return
+    from loki_py.app.worker_sockets import distribute  # noqa: PLC0415  # quick start
+
+    run = functools.partial(distribute, listening, wired.workers)
+    accepting = supervise(run, "connections", is_essential=True)
+    try:
+        await server.serve(sockets=[])  # for its handling of signals
+    finally:
+        await end_task(accepting)
+        listening.close()
 
 
 def _web_ui_url(config: Config) -> str:
@@ -200,8 +214,12 @@ async def _run(
         return 1
     _log.info("ready", **page)
     tasks = [
-        supervise(functools.partial(_warm_up, wired), "warm-up", is_essential=True),
-        supervise(_trim_forever, "memory-trim", is_essential=False),
+        supervise(
+            functools.partial(warm_up, wired.app, wired.admin_app),
+            "warm-up",
+            is_essential=True,
+        ),
+        supervise(trim_forever, "memory-trim", is_essential=False),
         supervise(wired.loop_lag.run, "loop-lag", is_essential=False),
     ]
     await http
@@ -210,10 +228,10 @@ async def _run(
     return 0
 
 
-async def _warm_up(wired: Wired) -> None:
+async def warm_up(*listeners: Front | None) -> None:
     """Load routes, kernels and libraries, so that the first requests need not wait."""
     computing = asyncio.get_running_loop().run_in_executor(None, _warm_up_computing)
-    for listener in filter(None, (wired.app, wired.admin_app)):
+    for listener in filter(None, listeners):
         await listener.routes()
     await run_in_threadpool(bool)  # imports the modules that send long responses
     await computing
@@ -224,7 +242,7 @@ def _warm_up_computing() -> None:
     pl.select(pl.lit("").str.contains("."))  # starts Polars' engine and threads
 
 
-async def _trim_forever() -> None:
+async def trim_forever() -> None:
     collected_s = time.monotonic()
     while True:
         trimmed_s = time.process_time()
@@ -239,94 +257,3 @@ async def _trim_forever() -> None:
             collected_s = time.monotonic()
         await asyncio.to_thread(release_memories)
         await asyncio.to_thread(give_back_free_memory)
-
-
-class _QuietServer(uvicorn.Server):
-    """The server of the admin listener, which does not handle signals."""
-
-    @contextlib.contextmanager
-    def capture_signals(self) -> Any:
-        """Handle no signals."""
-        yield
-
-
-class _HttpServer(uvicorn.Server):
-    """A server that marks the process as draining as soon as a stop signal arrives."""
-
-    def __init__(self, settings: uvicorn.Config, lifecycle: Lifecycle) -> None:
-        super().__init__(settings)
-        self._lifecycle = lifecycle
-
-    @contextlib.contextmanager
-    def capture_signals(self) -> Any:
-        """Stop on SIGTERM and SIGINT; a second signal forces an immediate exit."""
-        loop = asyncio.get_running_loop()
-        for number in (signal.SIGTERM, signal.SIGINT):
-            loop.add_signal_handler(number, self._on_stop_signal)
-        try:
-            yield
-        finally:
-            for number in (signal.SIGTERM, signal.SIGINT):
-                loop.remove_signal_handler(number)
-
-    def _on_stop_signal(self) -> None:
-        if self.should_exit:
-            self.force_exit = True
-        self._lifecycle.draining = True
-        self.should_exit = True
-
-
-def _http_settings(config: Config, wired: Wired, app: Any) -> uvicorn.Config:
-    tls = wired.certificates
-    timeouts = ClientTimeouts(
-        config.server.http_read_ns_max / NS_PER_S,
-        config.server.http_write_ns_max / NS_PER_S,
-    )
-    protocol: Any = functools.partial(HttpProtocol, timeouts)
-    return uvicorn.Config(
-        with_path_prefix(app, config.server.http_path_prefix, app.has_route),
-        loop="none",
-        http=protocol,
-        ws=WebSocketProtocol,
-        ws_max_size=MESSAGE_BYTES_MAX,
-        ws_ping_interval=PING_S,
-        ws_ping_timeout=PONG_S_MAX,
-        ws_per_message_deflate=False,
-        lifespan="off",
-        access_log=False,
-        log_config=None,
-        proxy_headers=False,
-        server_header=False,
-        date_header=True,
-        backlog=BACKLOG,
-        ssl_context_factory=None if tls is None else lambda *_: tls.context,
-        timeout_keep_alive=max(1, config.server.http_idle_ns_max // NS_PER_S),
-        timeout_graceful_shutdown=max(1, config.server.shutdown_ns_max // NS_PER_S),
-    )
-
-
-def _watch_client_cas(
-    server: uvicorn.Server, certificates: ServerCertificates | None
-) -> None:
-    """Close connections when the client CAs change, each after its current response.
-
-    The clients connect again and must then present a valid certificate.
-    """
-    loop = asyncio.get_running_loop()
-
-    def end_all() -> None:
-        for connection in list(server.server_state.connections):
-            connection.shutdown()
-
-    if certificates is not None:
-        certificates.on_new_authorities.append(
-            lambda: loop.call_soon_threadsafe(end_all)
-        )
-
-
-def _listen(address: str, port: int) -> socket.socket:
-    """Return a listening socket."""
-    try:
-        return bound_socket(address, port, backlog=BACKLOG)
-    except OSError as error:
-        raise OSError(error.errno, f"{address}:{port}: {error.strerror}") from None

@@ -2,7 +2,7 @@
 
 import asyncio
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -45,6 +45,7 @@ class WiredStore:
         closing: the functions to call on shutdown, in this order.
         buckets: the remote stores behind `store`.
         shared: memcached or Redis; None if neither is configured.
+        uses_former: returns whether objects are in `storage.former`; may block.
     """
 
     store: ObjectStore
@@ -54,6 +55,15 @@ class WiredStore:
     closing: tuple[Callable[[], None], ...] = ()
     buckets: Sequence[Bucket] = ()
     shared: SharedCache | None = None
+    uses_former: Callable[[], bool] = lambda: False
+
+    def check(self) -> bool:
+        """Return `uses_former`; raise Unavailable if a listing would be refused."""
+        if isinstance(self.store, CheckedStore):
+            self.store.check_directory()
+        if isinstance(self.store, CheckedStore | MountedStore):
+            self.store.chosen()
+        return self.uses_former()
 
     @property
     def is_unresponsive(self) -> bool:
@@ -79,14 +89,16 @@ def store_of(
     registry: CollectorRegistry,
     *,
     member_id: str = "",
+    check_in_main: Callable[[], bool] | None = None,
 ) -> WiredStore:
     """Return the store of `common.storage`, not opened yet.
 
     Args:
         member_id: the instance id of a cluster's member, whose store must be checked.
+        check_in_main: for a worker, calls `WiredStore.check` of the main process.
     """
     storage, caches = config.common.storage, config.chunk_store.cache
-    wired = _uncached(config, environment, registry)
+    wired = _uncached(config, environment, registry, check_in_main)
     if member_id:
         place = f"{member_id} uses {config.place_of(storage)}"
         history = HistoryFiles(disk_folders_of(config))
@@ -104,7 +116,10 @@ def store_of(
         log.warning("objects are files, the cache is not used")
         return wired
     metrics = CacheMetrics(registry)
-    near = EmbeddedCache(caches.embedded.mib_max << 20)
+    processes_count = (
+        1 + workers if isinstance(workers := config.server.workers, int) else 1
+    )
+    near = EmbeddedCache((caches.embedded.mib_max << 20) // processes_count)
     far = _shared_cache_of(config, environment, metrics) if is_shared else None
     if far is None:
         if not caches.embedded.enabled:
@@ -130,7 +145,10 @@ def _shared_cache_of(
 
 
 def _uncached(
-    config: Config, environment: Environment, registry: CollectorRegistry
+    config: Config,
+    environment: Environment,
+    registry: CollectorRegistry,
+    check_in_main: Callable[[], bool] | None,
 ) -> WiredStore:
     storage = config.common.storage
     places = [storage] if storage.former is None else [storage, storage.former]
@@ -145,6 +163,9 @@ def _uncached(
     ]
     closing = tuple(bucket.close for bucket in buckets)
     configured, former = stores[0], stores[-1]
+    if check_in_main is not None:
+        read = _WorkersStore(configured, former, check_in_main)
+        return WiredStore(read, read, lambda: None, str, closing, buckets)
     if former is configured:
         url = partial(_url_of, config, storage)
         return WiredStore(
@@ -171,10 +192,51 @@ def _uncached(
         if all(bucket.was_reachable for bucket in buckets):
             deferred.chosen()
 
-    def location() -> str:
-        return _url_of(config, places[deferred.chosen() is former])
+    def uses_former() -> bool:
+        return deferred.chosen() is former
 
-    return WiredStore(deferred, deferred, open_both, location, closing, buckets)
+    def location() -> str:
+        return _url_of(config, places[uses_former()])
+
+    return WiredStore(
+        deferred,
+        deferred,
+        open_both,
+        location,
+        closing,
+        buckets,
+        uses_former=uses_former,
+    )
+
+
+class _WorkersStore(DeferredStore):
+    """The store that the main process uses, which checks it before each listing.
+
+    A worker only reads, and finds all objects through listings.
+    """
+
+    def __init__(
+        self,
+        configured: FilesystemStore | Bucket,
+        former: FilesystemStore | Bucket,
+        check: Callable[[], bool],
+    ) -> None:
+        def choose() -> ObjectStore:
+            chosen = former if check() else configured
+            if not isinstance(chosen, FilesystemStore):  # whose start writes
+                chosen.start()
+            return chosen
+
+        super().__init__(choose)
+        self._check = check
+
+    def list(self, prefix: str) -> Iterator[str]:
+        self._check()
+        return super().list(prefix)
+
+    def folders(self, prefix: str) -> Iterator[str]:
+        self._check()
+        return super().folders(prefix)
 
 
 def _url_of(config: Config, place: StorageConfig) -> str:

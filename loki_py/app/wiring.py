@@ -31,7 +31,7 @@ from loki_py.app.distributor import distributor_component
 from loki_py.app.environment import SYSTEM, Environment
 from loki_py.app.feeder import feeder_component
 from loki_py.app.ingester import Ingesters, Patterns, ingester_component, ingesters_of
-from loki_py.app.limit_checks import check_selectors
+from loki_py.app.limit_checks import overrides_of
 from loki_py.app.listeners import listeners_of
 from loki_py.app.machine import DataLock, instance_id_of
 from loki_py.app.member_settings import clustered, is_clustered
@@ -44,6 +44,7 @@ from loki_py.app.security import security_of, sites_of
 from loki_py.app.status import own_entry_of, status_component
 from loki_py.app.stores import WiredStore, store_of
 from loki_py.app.targets import roles_of
+from loki_py.app.worker_settings import with_workers_resolved
 from loki_py.base.runtime.lifecycle import Hooks, Lifecycle, ReadinessCheck, Service
 from loki_py.base.runtime.logs import LogLevel, logger_of
 from loki_py.base.runtime.loop_lag import LoopLag
@@ -51,7 +52,6 @@ from loki_py.base.runtime.metrics import log_events_of, new_registry
 from loki_py.base.runtime.supervisor import Supervisor
 from loki_py.cluster.proofs.ignored_tenants import IgnoredTenants
 from loki_py.config.certificates import ServerCertificates
-from loki_py.config.overrides import FileOverrides
 from loki_py.config.schema import Config
 from loki_py.distributor.refusal_log import RefusalLog
 from loki_py.querier.exec.served import ServedLeaves
@@ -60,6 +60,7 @@ from loki_py.ring.desc import InstanceDesc, RingDesc
 if TYPE_CHECKING:
     from loki_py.api.server import ApiServer
     from loki_py.importing.feeder.status import FeederParts
+    from loki_py.workers.pool import WorkerPool
 
 T = TypeVar("T")
 
@@ -94,6 +95,7 @@ class Wired:
     store: WiredStore
     ingesters: Ingesters
     loop_lag: LoopLag
+    workers: "WorkerPool | None"
 
     def flushes_on_stop(self) -> bool:
         """Return whether a stop would upload all entries."""
@@ -105,6 +107,8 @@ class Wired:
         Args:
             on_stop: called after the decision whether to flush, before services stop.
         """
+        if self.workers is not None:
+            await self.workers.drain()
         if self.ingesters.cluster is not None:
             await self.ingesters.cluster.prepare_stop()
         on_stop()
@@ -144,7 +148,8 @@ def wire(
     base = _base_of(config, environment, new_registry(version := version_of("loki-py")))
     config, registry = base.config, base.registry
     registry.register(log_events_of(log_level))
-    api, certificates, loaders, errors = security_of(base, lambda: lifecycle.is_running)
+    security = security_of(base, lambda: lifecycle.is_running)
+    api, certificates = security.api, security.certificates
     patterns = Patterns(base) if config.pattern_ingester.enabled else None
     ingesters = ingesters_of(base, patterns)
     components = _components_of(base, ingesters, patterns, api)
@@ -157,9 +162,9 @@ def wire(
         compacting.compactor if compacting else None,
         ruler.rules.groups if ruler else None,
         lambda: lifecycle.short_reason(),  # noqa: PLW0108  # it is constructed below
-        errors,
+        security.errors,
     )
-    services = {**loaders, **_shared_services(base, ingesters, patterns)}
+    services = {**security.services, **_shared_services(base, ingesters, patterns)}
     running = {**components.by_name(), "status": status}
     serving = _serving_of(base, ingesters, running.values(), pushes)
     checks: list[ReadinessCheck] = []
@@ -171,7 +176,14 @@ def wire(
         checks.append(listening.check)
     lifecycle: Lifecycle = _lifecycle_of(base, ingesters, services, checks)
     backends = Backends(
-        Process(config, version, registry, lifecycle, log_level),
+        Process(
+            config,
+            version,
+            registry,
+            lifecycle,
+            log_level,
+            base.workers.metrics if base.workers else None,
+        ),
         base.overrides,
         _rings_of(base, ingesters),
         status.backend,
@@ -182,6 +194,10 @@ def wire(
         feeder=_backend_of(components.feeder),
     )
     app, admin = _fronts_of(base, backends, api, pushes.routes if pushes else {})
+    if base.workers is not None:
+        from loki_py.app.workers import serve_workers  # noqa: PLC0415  # quick start
+
+        serve_workers(base, backends.process, ingesters, security, app)
     return Wired(
         app=app,
         lifecycle=lifecycle,
@@ -190,7 +206,8 @@ def wire(
         has_web_ui="page" in _routers_of(base),
         store=base.store,
         ingesters=ingesters,
-        loop_lag=LoopLag(registry),
+        loop_lag=base.loop_lag,
+        workers=base.workers,
     )
 
 
@@ -224,6 +241,9 @@ def _lifecycle_of(
         lifecycle.fail(f"{reason}; see the log")
 
     cluster = ingesters.cluster
+    if base.workers is not None:
+        services = {"workers": base.workers, **services}
+        checks = [*checks, base.workers.reason_not_ready]
     lifecycle = Lifecycle(
         services={"supervisor": Supervisor(base.registry, fail), **services},
         checks=[*checks, *(cluster.checks() if cluster else ())],
@@ -239,20 +259,15 @@ def _base_of(
     roles, instance_id = roles_of(config), instance_id_of(config.common.instance_id)
     if is_clustered(config):
         config = clustered(config, instance_id)
-    overrides = FileOverrides(
-        [Path(path) for path in config.runtime.file.split(",") if path],
-        config.limits,
-        period_ns=config.runtime.period_ns,
-        registry=registry,
-        check=check_selectors,
-    )
+    config = with_workers_resolved(config, environment.memory_bytes())
+    overrides = overrides_of(config, registry)
     member_id = instance_id if is_clustered(config) else ""
     store = store_of(config, environment, registry, member_id=member_id)
     is_logged = config.operational_config.limited_log_push_errors
     refusals = RefusalLog(
         environment.clock, lambda name: overrides.logs_push_errors.get(name, is_logged)
     )
-    return Base(
+    base = Base(
         config=config,
         roles=roles,
         environment=environment,
@@ -262,7 +277,13 @@ def _base_of(
         store=store,
         refusals=refusals,
         ignored_tenants=IgnoredTenants(config.no_auth_tenant),
+        loop_lag=LoopLag(registry),
     )
+    if not config.server.workers:
+        return base
+    from loki_py.app.workers import with_pool  # noqa: PLC0415  # quick start
+
+    return with_pool(base)
 
 
 def _components_of(

@@ -7,7 +7,6 @@ Commands import what they need when they run, because a query must not wait for 
 libraries of the server.
 """
 
-import gc
 import io
 import os
 import signal
@@ -40,6 +39,13 @@ HttpPort = Annotated[
 GrpcPort = Annotated[
     int | None,
     typer.Option(min=0, max=65_535, help="Port of gRPC. Default: 9095."),
+]
+Workers = Annotated[
+    str,
+    typer.Option(
+        metavar="N|auto",
+        help="Further processes that serve pushes and queries. Default: 0.",
+    ),
 ]
 Tenants = Annotated[
     bool,
@@ -77,15 +83,6 @@ Switches = Annotated[list[str] | None, typer.Option("--switch", hidden=True)]
 LikeLoki = Annotated[bool, typer.Option("--like-loki", hidden=True)]
 
 
-SWITCH_INTERVAL_S = 0.001
-"""How long a thread may hold the GIL while others wait for it.
-
-The event loop thread handles all requests, and needs the GIL several times per request.
-With Python's default of 5 ms and two busy threads, one round trip in twenty takes 35 to
-50 ms instead of 1 to 3 ms. With 0.5 ms, queries need a tenth more CPU than with 1 ms.
-"""
-
-
 def serve(
     *,
     config: ConfigFile = None,
@@ -93,6 +90,7 @@ def serve(
     data_dir: DataDir = "",
     http_port: HttpPort = None,
     grpc_port: GrpcPort = None,
+    workers: Workers = "",
     tenants: Tenants = False,
     assignments: Assignments = None,
     expand_env: ExpandEnv = False,
@@ -116,6 +114,7 @@ def serve(
         "common.path_prefix": data_dir,
         "server.http_listen_port": http_port,
         "server.grpc_listen_port": grpc_port,
+        "server.workers": workers,
         "tenants_enabled": "true" if tenants else None,
     }
     settings, notes = reading.read_config(
@@ -147,12 +146,9 @@ def _prepare_process() -> None:
             "python -O and PYTHONOPTIMIZE turn off checks that protect stored logs; "
             "start the server without them"
         )
-    # Objects created at startup are long-lived; `app.serve` enables the GC later.
-    gc.disable()
-    sys.setswitchinterval(SWITCH_INTERVAL_S)
     from loki_py.app import memory  # noqa: PLC0415  # quick start
 
-    memory.keep_freed_memory()
+    memory.prepare_server()
 
 
 def token(

@@ -102,6 +102,10 @@ STORED = PushResult()
 """The result of a push of which nothing was rejected."""
 
 
+def no_arrivals() -> RangeDigests:
+    return NO_DIGESTS
+
+
 @dataclass(frozen=True, slots=True)
 class Selection:
     """The fragments that an ingester holds for a scan.
@@ -130,7 +134,7 @@ class Selection:
     missing: tuple[str, ...] = ()
     streams: Sequence[LabelSet] = ()
     range_digests: Callable[[int], RangeDigests | None] | None = None
-    arrivals: Callable[[], RangeDigests] = lambda: NO_DIGESTS
+    arrivals: Callable[[], RangeDigests] = no_arrivals
     are_digests_cached: bool = False
     ingesters_count: int = 1
     skipped: Skipped = NOTHING_SKIPPED

@@ -11,6 +11,7 @@ from prometheus_client import CollectorRegistry, Gauge
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.reloading import Contents, read_settled, settling_s
+from loki_py.base.system.shared_memory import SharedMemory
 from loki_py.config.grpc_schema import GrpcClientConfig, ServerTlsConfig
 from loki_py.config.ring_schema import EtcdConfig
 from loki_py.config.units import NS_PER_S
@@ -62,6 +63,7 @@ class ServerCertificates:
         is_one_way: clients never read. They then get no session tickets, because a
             socket that is closed with unread bytes discards what it has not sent yet.
         needs_tls_1_3: refuse TLS 1.2; gRPC has no such option.
+        given: see `use`; the files are then not read.
 
     Attributes:
         on_new_authorities: called on any thread when the client CAs have changed.
@@ -73,15 +75,19 @@ class ServerCertificates:
         *,
         is_one_way: bool = False,
         needs_tls_1_3: bool = False,
+        given: Contents = (),
     ) -> None:
         self._config, self._is_one_way = config, is_one_way
         versions = ssl.TLSVersion
         self._version_min = versions.TLSv1_3 if needs_tls_1_3 else versions.TLSv1_2
         names = config.cert_file, config.key_file, config.client_ca_file
         self._paths = [Path(name) for name in names if name]
-        self._files: Contents = ()
+        self.contents: Contents = ()
         self.on_new_authorities: list[Callable[[], object]] = []
-        self.load()
+        if given:
+            self.use(given)
+        else:
+            self.load()
         self.context = self._new_context()
         self.context.sni_callback = self._choose
 
@@ -90,16 +96,23 @@ class ServerCertificates:
 
         Raises: ConfigInvalid; the last valid files then stay in use.
         """
-        config = self._config
         try:
-            files = read_settled(self._paths)
-            if files == self._files:
-                return
-            newest = self._new_context()
+            if (files := read_settled(self._paths)) != self.contents:
+                self._switch_to(files)
         except (OSError, ValueError) as error:
-            raise ConfigInvalid(f"{config.cert_file}: {error}") from None
-        is_trust_new = config.is_mutual and files[2:] != self._files[2:]
-        self._files, self._newest = files, newest
+            raise ConfigInvalid(f"{self._config.cert_file}: {error}") from None
+
+    def use(self, contents: Contents) -> None:
+        """Use what another process has read, whatever the files hold by now."""
+        # `ssl` takes a key only from a path.
+        self._copies = [SharedMemory([each]) for each in contents]
+        self._paths = [each.address.path for each in self._copies]
+        self._switch_to(contents)
+
+    def _switch_to(self, files: Contents) -> None:
+        newest = self._new_context()
+        is_trust_new = self._config.is_mutual and files[2:] != self.contents[2:]
+        self.contents, self._newest = files, newest
         for call in self.on_new_authorities if is_trust_new else ():
             call()
 
@@ -111,7 +124,7 @@ class ServerCertificates:
             if not settling_s(self._paths):  # a handshake must not wait for a writer
                 with contextlib.suppress(ConfigInvalid):
                     self.load()
-            cert, key, *authority = self._files
+            cert, key, *authority = self.contents
             return grpc.ssl_server_certificate_configuration(
                 [(key, cert)], root_certificates=authority[0] if authority else None
             )
@@ -125,10 +138,10 @@ class ServerCertificates:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.minimum_version = self._version_min
         context.set_alpn_protocols(["http/1.1"])
-        context.load_cert_chain(config.cert_file, config.key_file)
+        context.load_cert_chain(self._paths[0], self._paths[1])
         if config.is_mutual:
             context.verify_mode = ssl.CERT_REQUIRED
-            context.load_verify_locations(config.client_ca_file)
+            context.load_verify_locations(self._paths[2])
         if config.is_mutual or self._is_one_way:
             context.options |= ssl.OP_NO_TICKET
             context.num_tickets = 0

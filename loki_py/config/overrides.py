@@ -43,6 +43,7 @@ class FileOverrides(TaskService):
 
     Attributes:
         logs_push_errors: `limited_log_push_errors` of the tenants that set it.
+        contents: those of the files, when they were last valid.
         error: why the last reload failed; empty if it did not.
     """
 
@@ -59,7 +60,7 @@ class FileOverrides(TaskService):
         self._paths = tuple(paths)
         self._period_s = period_ns / 1e9
         self._check = check
-        self._contents: Contents = ()
+        self.contents: Contents = ()
         self.tenants: Mapping[str, Limits] = {}
         self.logs_push_errors: Mapping[str, bool] = {}
         self.error = ""
@@ -124,21 +125,24 @@ class FileOverrides(TaskService):
 
     def _read(self) -> Contents:
         try:
-            return read_settled(self._paths, self._contents)
+            return read_settled(self._paths, self.contents)
         except OSError as error:
             raise ConfigInvalid(f"{error.filename}: {error.strerror}") from None
 
     def _apply(self, contents: Contents) -> None:
-        if contents == self._contents:
-            return
+        if contents != self.contents:
+            self.use(contents)
+            _log_remarks(self.tenants)
+
+    def use(self, contents: Contents) -> None:
+        """Apply the limits in these contents of the files. Raises: ConfigInvalid."""
         texts = {}
         for path, data in zip(self._paths, contents, strict=True):
             with errors_at(f"{path}: "):
                 texts[str(path)] = text_of(_unzipped(data))
         read = parse_runtime_files(texts, self.defaults, self._check)
         self.tenants, self.logs_push_errors = read
-        self._contents = contents
-        _log_remarks(self.tenants)
+        self.contents = contents
 
 
 def _unzipped(data: bytes) -> bytes:

@@ -87,6 +87,19 @@ LimitsSection = Annotated[
 ]
 
 
+WORKERS_MAX = 64
+
+
+def _parse_workers(given: object) -> int | Literal["auto"]:
+    if given == "auto":
+        return "auto"
+    if str(given) not in map(str, range(WORKERS_MAX + 1)):
+        raise ValueError(
+            f"must be auto or a number from 0 to {WORKERS_MAX}, not {given!r}"
+        )
+    return int(str(given))
+
+
 class ServerConfig(Section):
     """`server`: where the process listens, and its timeouts.
 
@@ -99,6 +112,7 @@ class ServerConfig(Section):
             which the main listener then does not serve. Empty disables it.
         http_allowed_origins: other sites whose pages may send requests. Their host
             names also pass the check of the `Host` header against DNS rebinding.
+        workers: how many further processes serve pushes and queries.
     """
 
     zero_means: ClassVar[ZeroMeans] = {
@@ -141,6 +155,7 @@ class ServerConfig(Section):
     )
     log_level: Literal["debug", "info", "warn", "error"] = "info"
     log_format: Literal["logfmt", "json"] = "logfmt"
+    workers: Annotated[int | Literal["auto"], PlainValidator(_parse_workers)] = 0
 
 
 class CommonConfig(Section):

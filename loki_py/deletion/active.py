@@ -90,11 +90,8 @@ class ActiveTombstones:
             if changes == cached.changes:
                 cached.listed_ns = now_ns
 
-    def changed(self, tenant: str) -> None:
-        """Invalidate the tenant's cached requests, so its next query reloads them."""
-        if (cached := self._tenants.get(tenant)) is not None:
-            cached.change()
-
-    def all_changed(self) -> None:
-        for cached in self._tenants.values():
+    def changed(self, tenant: str | None = None) -> None:
+        """Have the next query of a tenant, or of each, list its requests again."""
+        chosen = [self._tenants.get(tenant)] if tenant else self._tenants.values()
+        for cached in filter(None, chosen):
             cached.change()

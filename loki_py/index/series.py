@@ -108,6 +108,10 @@ class SeriesTable:
     def __len__(self) -> int:
         return len(self.texts)
 
+    def __reduce__(self) -> tuple[object, ...]:
+        """Pickle the columns, without the caches."""
+        return SeriesTable, (self.texts, self.fingerprints, self._columns)
+
     @property
     def nbytes(self) -> int:
         """The size of all columns in bytes."""
@@ -236,6 +240,9 @@ class SeriesSubset(StreamList):
 
     def __len__(self) -> int:
         return len(self._numbers)
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return SeriesSubset, (self._table, self._numbers)
 
     @cached_property
     def names(self) -> Sequence[str]:

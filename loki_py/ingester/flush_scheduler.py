@@ -289,6 +289,7 @@ class FlushScheduler:
                 clock=self._clock,
                 without=elsewhere,
                 is_small=small,
+                is_urgent=is_urgent,
             )
         except (OSError, LokiError) as error:
             self._metrics.flush_failures.inc()

@@ -20,7 +20,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
 from itertools import pairwise
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, NamedTuple, TypeAlias
 
 import numpy as np
 
@@ -61,7 +61,7 @@ def slices_of(
     sizes: Rows,
     timestamps_of: Callable[[FlushSlice], Timestamps],
     *,
-    slice_bytes: int = SLICE_BYTES,
+    slice_bytes: int,
 ) -> Iterator[FlushSlice]:
     """Split a flush into slices, and yield them in the order of the pack's rows.
 
@@ -123,6 +123,44 @@ class FlushOutcome:
     damage: Mapping[int, str]
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PackJob:
+    """The packs that a flush needs; see `Flusher.flush` for the other attributes.
+
+    Attributes:
+        newest_ns: the newest timestamp of the flush, which decides the packs' day.
+        line_bytes: the size of the whole flush.
+        part, parts_count: which of several equal ranges of slices to write. Jobs agree
+            on the slices unless one of them finds damage.
+    """
+
+    tenant: str
+    files: Sequence[LocalFile]
+    without: frozenset[LabelSet]
+    now_ns: int
+    newest_ns: int
+    line_bytes: int
+    is_small: bool
+    is_urgent: bool
+    part: int = 0
+    parts_count: int = 1
+
+
+class WrittenPacks(NamedTuple):
+    """Uploaded packs that no index file lists yet; see `_BlockMerge`."""
+
+    packs: Sequence[PackEntry]
+    duplicates: int
+    damage: Mapping[int, str]
+
+
+Put: TypeAlias = Callable[[str, bytes | Path], None]
+"""Uploads an object, like `ObjectStore.put`."""
+
+WriteElsewhere: TypeAlias = Callable[[PackJob, Path, Put], WrittenPacks | None]
+"""`Flusher.write_packs` in other processes; returns None if they cannot do it."""
+
+
 def _numbered(
     tenant: str, files: Sequence[LocalFile]
 ) -> tuple[Sequence[LabelSet], list[StreamIndex]]:
@@ -162,9 +200,8 @@ class _BlockMerge:
         is_disk_full: whether a pack did not fit on the local disk.
     """
 
-    def __init__(
-        self, tenant: str, files: Sequence[LocalFile], without: frozenset[LabelSet]
-    ) -> None:
+    def __init__(self, job: PackJob) -> None:
+        tenant, files = job.tenant, job.files
         self.tenant = tenant
         self.damage: dict[int, str] = {}
         self.is_disk_full = False
@@ -174,7 +211,9 @@ class _BlockMerge:
         self._streams, self._numbers = _numbered(tenant, files)
         self._has_rest = any(local.file.has_rest(tenant) for local in files)
         self._ranks, _ = pack_order_of(self._streams)
-        self._slices = list(self._slices_without(without))
+        slices = list(self._slices_without(job.without))
+        first = len(slices) * job.part // job.parts_count
+        self._slices = slices[first : len(slices) * (job.part + 1) // job.parts_count]
         every = FlushSlice(np.arange(len(self._streams)))
         self._names = names_by_priority(
             {name for local in files for name in local.file.metadata_names(tenant)},
@@ -222,7 +261,12 @@ class _BlockMerge:
         order = np.argsort(self._ranks)
         if without:
             order = order[[streams[number] not in without for number in order.tolist()]]
-        return slices_of(order, sizes[order].astype(np.int64), self._timestamps_of)
+        return slices_of(
+            order,
+            sizes[order].astype(np.int64),
+            self._timestamps_of,
+            slice_bytes=SLICE_BYTES,
+        )
 
     def _timestamps_of(self, part: FlushSlice) -> Timestamps:
         found = (batch.timestamp_ns for batch in self._read(part, TIMES_ONLY))
@@ -278,7 +322,14 @@ class Flusher:
         folder: where packs are written before their upload.
     """
 
-    def __init__(self, store: ObjectStore, instance_id: str, folder: Path) -> None:
+    def __init__(
+        self,
+        store: ObjectStore,
+        instance_id: str,
+        folder: Path,
+        write_elsewhere: WriteElsewhere | None = None,
+    ) -> None:
+        self._write_elsewhere = write_elsewhere
         self._store = store
         self._instance_id = instance_id
         self._folder = folder
@@ -298,6 +349,7 @@ class Flusher:
         clock: Clock,
         without: frozenset[LabelSet] = frozenset(),
         is_small: bool = False,
+        is_urgent: bool = True,
     ) -> FlushOutcome:
         """Write the entries of the tenant in these files; durable on return.
 
@@ -306,26 +358,30 @@ class Flusher:
                 one stream must remain.
             is_small: small flushes upload concurrently, but encode one at a time. Many
                 busy threads would keep the GIL from the event loop.
+            is_urgent: whether another process must not pause the work for queries.
 
         Raises: OSError, Unavailable if the store refuses. Nothing is visible then.
         """
         now_ns = clock.now_ns()
         newest_ns = max(0, *(local.parts[tenant].max_ns for local in files))
-        turn = self._encoding if is_small else nullcontext()
-        with turn:
-            merge = _BlockMerge(tenant, files, without)
-        packs: list[PackEntry] = []
-        while merge.ahead is not None:
-            key = pack_key(
-                tenant,
-                now_ns=newest_ns,
-                ulid=new_ulid(now_ns),
-                writer=self._instance_id,
-            )
-            packs.append(self._write_pack(merge, key, turn))
+        job = PackJob(
+            tenant=tenant,
+            files=files,
+            without=without,
+            now_ns=now_ns,
+            newest_ns=newest_ns,
+            line_bytes=sum(local.parts[tenant].line_bytes for local in files),
+            is_small=is_small,
+            is_urgent=is_urgent,
+        )
+        path, put = self._folder / f"{new_ulid(now_ns)}.parquet", self._store.put
+        written = (
+            self._write_elsewhere(job, path, put) if self._write_elsewhere else None
+        )
+        packs, duplicates, damage = written or self.write_packs(job, path, put)
         ulid = new_ulid(now_ns)
         key = index_key(tenant, now_ns=newest_ns, ulid=ulid, writer=self._instance_id)
-        with turn:
+        with self._turn_of(job):
             index = encode_index_file(packs, tenant=tenant, writer=self._instance_id)
         self._store.put(key, index)
         record = FlushRecord(
@@ -334,28 +390,50 @@ class Flusher:
             files=tuple(local.file.id for local in files),
             packs=tuple(pack.key for pack in packs),
             flushed_ns=clock.now_ns(),
-            duplicates=merge.duplicates,
+            duplicates=duplicates,
         )
         chunks_count = sum(len(pack.chunks) for pack in packs)
-        return FlushOutcome(record, key, index, chunks_count, merge.damage)
+        return FlushOutcome(record, key, index, chunks_count, damage)
+
+    def write_packs(self, job: PackJob, path: Path, put: Put) -> WrittenPacks:
+        """Write the job's packs to the temporary file `path`, and upload each."""
+        with (turn := self._turn_of(job)):
+            merge = _BlockMerge(job)
+        packs: list[PackEntry] = []
+        while merge.ahead is not None:
+            key = pack_key(
+                job.tenant,
+                now_ns=job.newest_ns,
+                ulid=new_ulid(job.now_ns),
+                writer=self._instance_id,
+            )
+            packs.append(self._write_pack(merge, key, path, put, turn))
+        return WrittenPacks(packs, merge.duplicates, merge.damage)
+
+    def _turn_of(self, job: PackJob) -> AbstractContextManager[object]:
+        return self._encoding if job.is_small else nullcontext()
 
     def _write_pack(
-        self, merge: _BlockMerge, key: str, turn: AbstractContextManager[object]
+        self,
+        merge: _BlockMerge,
+        key: str,
+        path: Path,
+        put: Put,
+        turn: AbstractContextManager[object],
     ) -> PackEntry:
         """Write and upload the next pack, by way of a local file if there is room."""
-        path = self._folder / key.rpartition("/")[2]
         try:
             with turn:
                 summary = self._on_disk(path, merge)
             if summary is not None:
-                self._store.put(key, path)
+                put(key, path)
         finally:
             path.unlink(missing_ok=True)
         if summary is None:
             memory = io.BytesIO()
             with turn:
                 summary = merge.write(memory, self._instance_id, PACK_BYTES_MIN)
-            self._store.put(key, memory.getvalue())
+            put(key, memory.getvalue())
         return PackEntry(
             key,
             summary.object_bytes,

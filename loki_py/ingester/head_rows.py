@@ -25,7 +25,9 @@ _NO_ROWS = np.zeros(0, np.int64)
 
 
 class HeadSection:
-    """A non-empty range of consecutive head rows; the `stream` column holds refs.
+    """A range of consecutive head rows; the `stream` column holds refs.
+
+    Only a result of `reduced` can be empty.
 
     Args:
         unordered: the streams with an out-of-order row in this section, that is, a row
@@ -50,6 +52,10 @@ class HeadSection:
     def __len__(self) -> int:
         return self._count
 
+    def __getstate__(self) -> dict[str, object]:
+        """Pickle which rows are duplicates, instead of the earlier sections."""
+        return vars(self) | {"_earlier": (), "_repeats": self._repeated_rows()}
+
     @cached_property
     def min_ns(self) -> int:
         return min(int(batch.timestamp_ns.min()) for batch in self.batches)
@@ -66,6 +72,8 @@ class HeadSection:
         Duplicates of earlier entries of the head are left out; the second result is
         their count.
         """
+        if not self.batches:
+            return _NO_ROWS, 0
         refs = joined_arrays([batch.stream for batch in self.batches])
         rows = (local_of_ref.take(refs) >= 0).nonzero()[0]
         if start_ns > self.min_ns or end_ns <= self.max_ns:
@@ -73,10 +81,16 @@ class HeadSection:
             rows = rows[(times >= start_ns) & (times < end_ns)]
         if not (local_of_ref.take(self._unordered) >= 0).any():
             return rows, 0
-        if self._repeats is None:  # two threads may compute it, with the same result
-            self._repeats = self._find_repeats()
-        unique = np.setdiff1d(rows, self._repeats, assume_unique=True)
+        unique = np.setdiff1d(rows, self._repeated_rows(), assume_unique=True)
         return unique, len(rows) - len(unique)
+
+    def reduced(
+        self, local_of_ref: LocalOfRef, *, start_ns: int, end_ns: int
+    ) -> "HeadSection":
+        """Return an open section with only the rows of `find`."""
+        rows, _ = self.find(local_of_ref, start_ns=start_ns, end_ns=end_ns)
+        batches = self.take(rows, Columns())
+        return HeadSection(batches, self._unordered[:0], (), is_closed=False)
 
     def times_of(self, rows: Rows) -> Rows:
         return joined_arrays([batch.timestamp_ns for batch in self.batches]).take(rows)
@@ -84,6 +98,11 @@ class HeadSection:
     def take(self, rows: Rows, columns: Columns) -> list[EntryBatch]:
         """Return the rows at these ascending positions, split by source batch."""
         return _take_rows(self.batches, rows, columns)
+
+    def _repeated_rows(self) -> Rows:
+        if self._repeats is None:  # two threads may compute it, with the same result
+            self._repeats = self._find_repeats() if len(self._unordered) else _NO_ROWS
+        return self._repeats
 
     def _find_repeats(self) -> Rows:
         """Return the positions of this section's rows that duplicate an earlier row."""

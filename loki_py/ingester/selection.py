@@ -63,6 +63,7 @@ class HeadFragment(Fragment):
         runs: the stream runs of the whole head.
         min_ns, max_ns: bounds of the wanted rows' timestamps.
         name: identifies the section within this process.
+        head_streams_count: the head's streams in the time range, wanted or not.
         span: a time range that restricts the fragment beyond the scan's own range.
     """
 
@@ -73,6 +74,7 @@ class HeadFragment(Fragment):
     min_ns: int = field()
     max_ns: int = field()
     name: str
+    head_streams_count: int
     span: tuple[int, int] = ALWAYS[0]
 
     @property
@@ -82,6 +84,10 @@ class HeadFragment(Fragment):
     @property
     def rows_max(self) -> int:
         return len(self.section)
+
+    @property
+    def rows_expected(self) -> int:
+        return len(self.section) * len(self.runs.stream) // self.head_streams_count
 
     @property
     def cache_key(self) -> str:
@@ -182,7 +188,9 @@ def select_head(
     else:
         lows = [*accumulate(reversed(lows), min)][::-1]
     fragments: list[Fragment] = [
-        HeadFragment(wanted, sections[name], runs, f"head/{number}", low, high, name)
+        HeadFragment(
+            wanted, sections[name], runs, f"head/{number}", low, high, name, inside
+        )
         for name, low, high in zip(sections, lows, highs, strict=True)
     ]
     return HeadSelection(fragments, len(local), skipped)

@@ -38,7 +38,7 @@ from loki_py.ingester.flush_scheduler import (
     FlushScheduler,
     OnFlushed,
 )
-from loki_py.ingester.flusher import Flusher
+from loki_py.ingester.flusher import Flusher, WriteElsewhere
 from loki_py.ingester.generation import Generation, IngesterState
 from loki_py.ingester.handover import Successors
 from loki_py.ingester.hot_tier import HotTier
@@ -97,6 +97,7 @@ class Ingester:
             turned off.
         ownership: see `AdmissionRules`.
         claims: None outside a cluster.
+        write_packs: None without workers.
     """
 
     def __init__(
@@ -111,6 +112,7 @@ class Ingester:
         patterns: PatternCounter | None = None,
         ownership: OwnershipOf = owns_everything,
         claims: Claimant | None = None,
+        write_packs: WriteElsewhere | None = None,
     ) -> None:
         self._claims = claims
         self._patterns = patterns
@@ -137,7 +139,9 @@ class Ingester:
             instance_id=settings.instance_id,
             block_bytes=config.block_bytes_target,
         )
-        self._flusher = Flusher(store, settings.instance_id, settings.flush_folder)
+        self._flusher = Flusher(
+            store, settings.instance_id, settings.flush_folder, write_packs
+        )
         self._listeners: list[OnFlushed] = []
         self._connect_flushes()
         self.rules = AdmissionRules(
@@ -277,6 +281,12 @@ class Ingester:
             appended_since_ns=now_ns - self._config.chunk_idle_ns,
             appended_before_ns=now_ns - idle_ns,
         )
+
+    def note_damaged(self, generation: int) -> bool:
+        """Record that a worker cannot read a block file; return whether we hold it."""
+        if local := self._blocks.files.get(generation):
+            local.is_damaged = True
+        return local is not None
 
     def close_to_pushes(self) -> None:
         """Refuse pushes from now on; reads and flushes continue."""

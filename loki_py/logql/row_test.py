@@ -18,11 +18,18 @@ from loki_py.model.tombstones import Mask, RowTest
 
 def row_test_of(stages: Sequence[ast.Stage]) -> RowTest | None:
     """Return a thread-safe test for which entries pass; None if all do."""
-    if not any(map(_is_filter, stages)):
-        return None
-    pipeline = filtering(stages)
+    return _RowTest(stages) if any(map(_is_filter, stages)) else None
 
-    def passes(batch: EntryBatch) -> Mask:
+
+class _RowTest:
+    def __init__(self, stages: Sequence[ast.Stage]) -> None:
+        self._stages, self._pipeline = stages, filtering(stages)
+
+    def __reduce__(self) -> tuple[object, ...]:
+        """Pickle only the stages; another process compiles them again."""
+        return _RowTest, (self._stages,)
+
+    def __call__(self, batch: EntryBatch) -> Mask:
         found = np.zeros(len(batch), np.bool_)
         # Use only the pushed data, never a column that was derived from it.
         pushed = EntryBatch(
@@ -34,10 +41,8 @@ def row_test_of(stages: Sequence[ast.Stage]) -> RowTest | None:
             batch.metadata_rest,
         )
         own = with_used_streams(pushed)
-        found[surviving(pipeline, own, StreamTable(own.streams))] = True
+        found[surviving(self._pipeline, own, StreamTable(own.streams))] = True
         return found
-
-    return passes
 
 
 def _is_filter(stage: ast.Stage) -> bool:

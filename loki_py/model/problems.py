@@ -171,6 +171,17 @@ class Kind(Enum):
         "auth_enabled: true, which requires the header; earlier lines stay in "
         "no_auth_tenant. To keep one tenant, stop sending the header, and restart.",
     )
+    WORKER_ENDED = _Texts(
+        "warning",
+        "A worker has ended, and is replaced",
+        "See the log. SIGKILL usually means a lack of memory: add some, or lower "
+        "server.workers or querier.memory_ceiling.",
+    )
+    CORES_UNUSED = _Texts(
+        "warning",
+        "The process is saturated while cores are free",
+        "Restart it with --workers auto (server.workers).",
+    )
     CLOCKS_DIFFER = _Texts(
         "warning",
         "Clocks differ",

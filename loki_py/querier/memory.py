@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from typing import TypeVar
 
 from loki_py.base.encoding.sizes import size_text
-from loki_py.base.runtime.scheduler import HELD_PER_FREE, Quota
+from loki_py.base.runtime.scheduler import HELD_PER_FREE, NewQuota, Quota
 from loki_py.errors import LimitExceeded
 
 T = TypeVar("T")
@@ -57,11 +57,15 @@ class QueryMemory:
     """
 
     def __init__(
-        self, total_bytes: int = QUERY_MEMORY_BYTES, *, wait_s_max: float = WAIT_S_MAX
+        self,
+        total_bytes: int = QUERY_MEMORY_BYTES,
+        *,
+        wait_s_max: float = WAIT_S_MAX,
+        new_quota: NewQuota = Quota,
     ) -> None:
         self.total_bytes = total_bytes
         self.tenant_bytes_max = total_bytes * HELD_PER_FREE // (HELD_PER_FREE + 1)
-        self._quota = Quota(total_bytes, each_max=self.tenant_bytes_max)
+        self._quota = new_quota(total_bytes, each_max=self.tenant_bytes_max)
         self._wait_s_max = wait_s_max
         self._lock = threading.Lock()
 

@@ -147,7 +147,7 @@ class QueryCost:
         reads or skips would reveal whether a hidden line contains its string.
         """
         plans = self.plans and [
-            LeafPlan(each.scan, each.chunks_count, (), (), 0) for each in self.plans
+            LeafPlan(each.matchers, each.chunks_count, (), (), 0) for each in self.plans
         ]
         read = ReadStats(chunks_matched=self.read.chunks_matched)
         return replace(

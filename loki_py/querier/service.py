@@ -17,7 +17,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import chain
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeAlias, TypeVar
 
 from prometheus_client import CollectorRegistry
 
@@ -70,6 +70,12 @@ DRILLDOWN = "grafana-lokiexplore-app"
 _NS_PER_S = 1_000_000_000
 
 
+Forward: TypeAlias = Callable[
+    [str, RangeRequest, Sources], Awaitable[QueryResponse | None]
+]
+"""Runs a query in the process that has its cached results; None if that is this one."""
+
+
 class LeafOutcome(NamedTuple):
     """What was selected for a leaf, and what scanning it cost."""
 
@@ -102,6 +108,7 @@ class Querier:
         shards: QueryShards | None = None,
         metrics: QueryMetrics | None = None,
         warnings: Callable[[], tuple[str, ...]] = tuple,
+        forward: Forward | None = None,
     ) -> None:
         self._sources = sources
         self.executor = executor
@@ -111,6 +118,7 @@ class Querier:
         self._memory = memory or QueryMemory()
         self._shards = shards
         self._warnings = warnings
+        self._forward = forward
         self._metrics = metrics or QueryMetrics(
             CollectorRegistry(), executor.slots, self._memory, self._results
         )
@@ -133,6 +141,10 @@ class Querier:
         Raises: RequestRejected, Unavailable.
         """
         query = self._range_query(tenant, request)
+        if self._forward is not None:
+            async with self._deadline(tenant):
+                if found := await self._forward(tenant, request, self._sources):
+                    return found
         return await self._response(tenant, query, explain=request.explain)
 
     def log_spec(self, tenant: str, request: RangeRequest) -> QuerySpec | None:
@@ -354,7 +366,7 @@ class Querier:
         copies = Skipped(other_replicas=read.chunks_repeated)
         skipped = Skipped.total_of([selected.skipped, copies])
         steps = steps_of(skipped, read) if context.explain else ()
-        plan = LeafPlan(leaf.scan, chunks, steps, run.listed, run.tasks_count)
+        plan = LeafPlan(leaf.scan.matchers, chunks, steps, run.listed, run.tasks_count)
         return LeafOutcome(selected, read, skipped, plan)
 
     async def _response(

@@ -5,13 +5,14 @@ overlaps are hashed, and only after a line search has dropped rows that cannot m
 """
 
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 import numpy as np
 import numpy.typing as npt
 
-from loki_py.model.batch import EntryBatch
+from loki_py.model.batch import EntryBatch, Rows, StreamIndex, Timestamps
+from loki_py.model.labels import LabelSet
 from loki_py.model.runs import StreamRuns
 from loki_py.scan.digests import Digests, digests_of
 from loki_py.scan.overlaps import Overlaps
@@ -55,9 +56,9 @@ class DuplicateFilter:
 
     def unique(self, batch: EntryBatch, origin: str, stats: ReadStats) -> EntryBatch:
         """Return the rows that no other origin has claimed; needs all columns."""
-        times = batch.timestamp_ns
-        runs = StreamRuns(batch.stream, times, times)
-        rows = np.flatnonzero(self.overlaps.touched(batch.streams, runs))
+        rows, streams = self.in_overlaps(
+            batch.streams, batch.stream, batch.timestamp_ns
+        )
         if not len(rows):
             return batch
         # If most rows are needed, hashing all is cheaper than copying those rows first.
@@ -65,12 +66,19 @@ class DuplicateFilter:
             digests = digests_of(batch).take(rows)
         else:
             digests = digests_of(batch.take(rows))
-        number = self.overlaps.numbers.of(batch.streams, batch.stream[rows])
-        bits = np.packbits(np.bincount(number) > 0, bitorder="little")
-        streams = int.from_bytes(bits.tobytes(), "little")
         keep = np.ones(len(batch), np.bool_)
         keep[rows] = self.claim(digests, origin, stats, streams=streams)
         return batch.filter(keep)
+
+    def in_overlaps(
+        self, streams: Sequence[LabelSet], stream: StreamIndex, times: Timestamps
+    ) -> tuple[Rows, int]:
+        """Return the rows that other origins may have too, and `_Claim.streams`."""
+        runs = StreamRuns(stream, times, times)
+        rows = np.flatnonzero(self.overlaps.touched(streams, runs))
+        number = self.overlaps.numbers.of(streams, stream[rows])
+        bits = np.packbits(np.bincount(number) > 0, bitorder="little")
+        return rows, int.from_bytes(bits.tobytes(), "little")
 
     def claim(
         self,

@@ -65,6 +65,11 @@ class Fragment(ABC):
     def rows_max(self) -> int: ...
 
     @property
+    def rows_expected(self) -> int:
+        """An estimate of the rows, if `rows_max` can be far too high."""
+        return self.rows_max
+
+    @property
     def min_ns(self) -> int:
         return int(self.runs.min_ns.min())
 
@@ -176,6 +181,10 @@ class FragmentGroup(Fragment):
     @property
     def rows_max(self) -> int:
         return sum(member.rows_max for member in self.members)
+
+    @property
+    def rows_expected(self) -> int:
+        return sum(member.rows_expected for member in self.members)
 
     @property
     def line_bytes_max(self) -> int:

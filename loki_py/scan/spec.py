@@ -103,7 +103,7 @@ class ReadStats:
         results_found: scan tasks that were found in the result cache, and so not read.
         results_stored: partial results that were added to the cache.
         reused_ns: how much of the time range was taken from the query's last result.
-        shards: parts of the query that other queriers evaluated.
+        shards: parts of the query that other queriers or workers evaluated.
     """
 
     head_rows: int = 0

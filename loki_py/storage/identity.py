@@ -119,9 +119,12 @@ class CheckedStore(ForwardingStore):
         return self.unchecked.has_slow_reads
 
     def list(self, prefix: str) -> Iterator[str]:
+        self.check_directory()
+        return super().list(prefix)
+
+    def check_directory(self) -> None:
         if self._is_directory:
             self.check()
-        return super().list(prefix)
 
     def chosen(self) -> ObjectStore:
         for _ in range(CHECKS_MAX):

@@ -80,7 +80,7 @@ def absent(monkeypatch):
     def with_view(*given, **named):
         component = component_of(*given, **named)
         view = Ring(real[-1], allows_partial=True)
-        backends.append(replace(component.backend, partial_source=lambda: view))
+        backends.append(replace(component.backend, partial_source=view))
         return replace(component, backend=backends[-1])
 
     monkeypatch.setattr(wiring, "ingesters_of", strict)

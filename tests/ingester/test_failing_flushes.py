@@ -82,9 +82,7 @@ async def test_flush_continues_in_memory_when_the_disk_fills_up(
     tmp_path, monkeypatch, room_bytes
 ):
     """Other writers may fill the disk mid-flush; the pack is then rebuilt in memory."""
-    monkeypatch.setattr(
-        "loki_py.ingester.flusher.slices_of.__kwdefaults__", {"slice_bytes": 900}
-    )
+    monkeypatch.setattr("loki_py.ingester.flusher.SLICE_BYTES", 900)
     monkeypatch.setitem(PackWriter.__init__.__kwdefaults__, "row_group_bytes", 900)
     rig = IngesterRig(tmp_path)
     opened = []
@@ -148,9 +146,7 @@ async def test_pack_size_is_limited_even_if_metadata_is_larger_than_the_lines(
     tmp_path, monkeypatch, is_full
 ):
     """The size limit counts lines and metadata together, also on a full disk."""
-    monkeypatch.setattr(
-        "loki_py.ingester.flusher.slices_of.__kwdefaults__", {"slice_bytes": 10_000}
-    )
+    monkeypatch.setattr("loki_py.ingester.flusher.SLICE_BYTES", 10_000)
     monkeypatch.setattr("loki_py.ingester.flusher.PACK_BYTES_MIN", 10_000)
     monkeypatch.setattr("loki_py.ingester.flusher.PACK_BYTES_MAX", 10_000)
     rig = IngesterRig(tmp_path)

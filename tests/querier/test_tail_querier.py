@@ -86,9 +86,15 @@ class Setup:
     @contextlib.asynccontextmanager
     async def frames(self, query, *, limit=100, delay_ns=0, categorized=False):
         request = TailQuery(query, NOW - 3_600 * S, limit, delay_ns, categorized)
-        with self.tails.opened("t", request) as tail:
-            async with contextlib.aclosing(tail.frames()) as frames:
-                yield frames
+        async with (
+            self.tails.opened("t", request) as tail,
+            contextlib.aclosing(tail.frames()) as frames,
+        ):
+            yield frames
+
+    async def check(self, tenant, request):
+        async with self.tails.opened(tenant, request):
+            pass
 
 
 BACKLOG = entries((API, -3, "one"), (WEB, -2, "two"), (API, -1, "three"))
@@ -271,30 +277,30 @@ async def test_tail_of_a_metric_query_opens_and_then_ends_with_an_error(executor
             await anext(frames)
 
 
-def test_invalid_request_is_rejected_before_the_tail_opens(executor):
+async def test_invalid_request_is_rejected_before_the_tail_opens(executor):
     setup = Setup(executor, BACKLOG, query_entries_max=10)
 
     with pytest.raises(QueryInvalid):
-        setup.tails.check("t", TailQuery("{", NOW, 1))
+        await setup.check("t", TailQuery("{", NOW, 1))
     with pytest.raises(RequestRejected, match="11 > 10"):
-        setup.tails.check("t", TailQuery(ALL, NOW, 11))
+        await setup.check("t", TailQuery(ALL, NOW, 11))
 
 
-def test_concurrent_tails_are_limited_per_tenant(executor):
+async def test_concurrent_tails_are_limited_per_tenant(executor):
     setup = Setup(executor, BACKLOG, tail_requests_max=1)
     request = TailQuery(ALL, NOW, 1)
 
-    with setup.tails.opened("t", request):
+    async with setup.tails.opened("t", request):
         assert setup.registry.get_sample_value("loki_querier_tail_active") == 1
         with pytest.raises(
             RequestRejected,
             match=r"^max concurrent tail requests limit exceeded,"
             r" count > limit \(2 > 1\)$",
         ):
-            setup.tails.check("t", request)
-        setup.tails.check("other", request)
+            await setup.check("t", request)
+        await setup.check("other", request)
 
-    setup.tails.check("t", request)
+    await setup.check("t", request)
     assert setup.registry.get_sample_value("loki_querier_tail_active") == 0
 
 

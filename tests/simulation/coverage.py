@@ -47,6 +47,7 @@ EXPECTED = {
     "response with a warning",
     "push without a clear outcome",
     "query abandoned",
+    "request lost with its worker",
     "restricted responses compared",
     "factor raised",
     "factor lowered",

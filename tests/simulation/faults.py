@@ -9,7 +9,7 @@ from simulation.nodes import ENDINGS
 from simulation.platform.network import KEEPALIVE_S, Weather
 from simulation.platform.scheduler import SCHEDULER
 from simulation.recovery import end_steps, heal
-from simulation.steps import NODES, NotPossible, in_cluster, step, with_bucket
+from simulation.steps import NODES, TENANTS, NotPossible, in_cluster, step, with_bucket
 from simulation.world import World
 
 from loki_py.base.runtime.tasks import RESTART_S_MAX
@@ -134,6 +134,68 @@ def pause(world, _rng, *, node, seconds):
     with _fault(world, seconds):
         SCHEDULER.pause(process)
     SCHEDULER.resume(process)
+    world.resumed_s = SCHEDULER.now_s
+
+
+def _with_workers(setup) -> bool:
+    return setup.workers > 0
+
+
+def _worker_of(world, rng, node):
+    running = [w for w in world.serving(node).server.workers if w.process.is_alive]
+    if not running:
+        raise NotPossible
+    return rng.choice(running)
+
+
+@step(
+    8,
+    share=1,
+    fits=_with_workers,
+    node=NODES,
+    during=("nothing", "push", "query", "query", "flush", "flush"),
+)
+def kill_worker(world, rng, *, node, during):
+    """Kill a worker. That is no fault: only its own requests may fail."""
+    worker, tenant = _worker_of(world, rng, node), rng.choice(TENANTS)
+    work = {
+        "nothing": lambda *_, **__: None,
+        "push": partial(operations.push, tenant=tenant, lines=30),
+        "query": partial(operations.query, tenant=tenant, kind="everything"),
+        "flush": administration.flush,
+    }[during]
+
+    def kill() -> None:
+        if worker.process.is_alive and worker.wired:
+            world.ended_workers += 1
+            worker.kill()
+
+    after_s = rng.uniform(0, 0.05 if during == "flush" else 40 * SCHEDULER.jitter_s)
+    SCHEDULER.call_at(SCHEDULER.now_s + after_s, kill)
+    with contextlib.suppress(NotPossible):
+        work(world, rng, node=node)
+    SCHEDULER.sleep(after_s)
+
+
+@step(
+    1,
+    share=0.6,
+    fits=_with_workers,
+    node=NODES,
+    how=("freeze", "stop"),
+    seconds=SECONDS,
+)
+def disturb_worker(world, rng, *, node, how, seconds):
+    """Send SIGSTOP or SIGTERM to one worker."""
+    worker = _worker_of(world, rng, node)
+    if worker.process.is_paused or not worker.wired:
+        raise NotPossible
+    with _fault(world, seconds):
+        if how == "freeze":
+            SCHEDULER.pause(worker.process)
+        else:
+            worker.loop.call_soon_threadsafe(worker.wired.stop)
+    SCHEDULER.resume(worker.process)
     world.resumed_s = SCHEDULER.now_s
 
 

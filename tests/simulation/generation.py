@@ -122,6 +122,16 @@ SIZE_THRESHOLDS = {
 }
 """With these too, shards grow and shrink within seconds, and few stay movable."""
 
+WORKER_THRESHOLDS = {
+    "querier.exec.leaf_run.INLINE_ROWS_MAX": (0,),
+    "querier.exec.leaf_run.GROUP_ROWS_MAX": (10, 100),
+    "ingester.flusher.SLICE_BYTES": (4 << 10,),
+    "ingester.stream_table.LISTED_MIN": (3,),
+    "workers.packs.PART_BYTES_MIN": (5 << 10,),
+    "workers.parcels.COPIED_BYTES_MAX": (0,),
+}
+"""With these, small scans and flushes are divided among workers."""
+
 ACTIVITIES = ((1, 1, 1), (20, 4, 1), (60, 1, 1))
 """The relative weights with which steps pick each tenant; a seed uses one triple."""
 
@@ -183,12 +193,15 @@ def _setup_of(rng: random.Random, seed: int, theme: Theme) -> Setup:
         thresholds |= MOVE_THRESHOLDS | (SIZE_THRESHOLDS if draw < 0.45 else {})
     if nodes > 1 and rng.random() < 0.7:
         thresholds[availability.NARROWING] = 20 * 10**9
+    if workers := rng.choice((1, 2, 2, 3)) if seed % 3 == 1 else 0:
+        thresholds |= _some_of(rng, WORKER_THRESHOLDS, 0.8)
     return Setup(
         seed,
         nodes,
         factor,
         readers,
         zones=3 if factor == 3 and rng.random() < 0.3 else 0,
+        workers=workers,
         store=store,
         jitter_us=rng.choice((20, 200, 2_000)),
         settings=_some_of(rng, settings, rng.choice((0.1, 0.6, 0.8)))

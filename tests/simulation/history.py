@@ -25,6 +25,7 @@ class Setup:
         readers: how many nodes run only the targets `read` and `backend`. If this is
             not 0, the other nodes run only `write`.
         zones: the number of availability zones; 0 disables zone awareness.
+        workers: those of each node, except node 1, which has none.
         store: `bucket`, or `directory` if a single process keeps packs on its own disk.
         jitter_us: the typical delay before a thread runs.
         settings: keys and values as for `--set`.
@@ -36,13 +37,22 @@ class Setup:
     factor: int = 1
     readers: int = 0
     zones: int = 0
+    workers: int = 0
     store: str = "bucket"
     jitter_us: int = 100
     settings: Mapping[str, str] = field(default_factory=dict)
     thresholds: Mapping[str, int] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
-        for name in ("seed", "nodes", "factor", "readers", "zones", "jitter_us"):
+        for name in (
+            "seed",
+            "nodes",
+            "factor",
+            "readers",
+            "zones",
+            "workers",
+            "jitter_us",
+        ):
             _require(isinstance(getattr(self, name), int), f"{name} is a whole number")
         writers = self.nodes - self.readers
         _require(1 <= self.nodes <= NODES_MAX, f"nodes is 1 to {NODES_MAX}")
@@ -52,6 +62,7 @@ class Setup:
             self.zones == 0 or self.zones >= self.factor,
             "zones is 0, or factor or more",
         )
+        _require(0 <= self.workers <= 8, "workers is 0 to 8")
         _require(self.jitter_us > 0, "jitter_us is above 0")
         stores = ("bucket",) if self.is_cluster else ("bucket", "directory")
         _require(self.store in stores, f"store is {' or '.join(stores)}")

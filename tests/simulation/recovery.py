@@ -25,6 +25,7 @@ LASTING = {
     "deletion_held",
     "compaction_fails",
     "clocks_differ",
+    "worker_ended",
 }
 """Problems that outlast their fault, until an operator acts or a round succeeds."""
 

@@ -52,6 +52,7 @@ REAL_S_MAX = 300
 PRELOADED = (
     "loki_py.app.serving",
     "loki_py.app.routes",
+    "loki_py.app.workers",
     "loki_py.api.push.lines_decoder",
     "anyio._backends._asyncio",
 )
@@ -66,6 +67,8 @@ Any other exception that ends a task or is logged is a bug, and so is `CorruptDa
 
 EVENTS = {
     "WAL replayed": "WAL replayed",
+    "a worker has ended, and is replaced": "worker replaced",
+    "packs are written without workers": "flush without its worker",
     "handed over": "chunks handed over",
     "shard grows": "shard grows",
     "shard moves": "shard moves",

@@ -15,6 +15,7 @@ from simulation.platform.loop import Loop
 from simulation.platform.network import Network
 from simulation.platform.scheduler import SCHEDULER, Process, Signal
 from simulation.platform.services import BucketClient, EtcdClient, Memcached
+from simulation.worker_processes import WorkerProcess
 
 from loki_py.app.merge_process import workspace_of
 from loki_py.app.stop_deadline import STOP_S_MAX
@@ -45,13 +46,22 @@ class Surroundings:
 
 @dataclass
 class Response:
-    """An HTTP response, or the frames that a websocket has received."""
+    """An HTTP response, or the frames that a websocket has received.
+
+    Attributes:
+        worker: the process that has the connection, unless that is the main one.
+    """
 
     status: int = NO_RESPONSE
     headers: dict[str, str] = field(default_factory=dict)
     body: bytes = b""
     frames: list[str] = field(default_factory=list)
     is_whole: bool = False
+    worker: Process | None = None
+
+    @property
+    def has_lost_its_worker(self) -> bool:
+        return not (self.is_whole or self.worker is None or self.worker.is_alive)
 
     @property
     def is_ok(self) -> bool:
@@ -93,6 +103,7 @@ class Server:
 
     Attributes:
         children: its merge processes.
+        workers: its worker processes, also some that have ended.
         changed: notified when a response grows and when the process ends.
         has_stopped_cleanly: whether it has exited with status 0.
 
@@ -108,6 +119,7 @@ class Server:
         self._on_push = on_push
         self.process = process
         self.children: list[Process] = []
+        self.workers: list[WorkerProcess] = []
         self.changed = Signal()
         self.has_stopped_cleanly = False
         self._config, self._around = config, around
@@ -140,6 +152,11 @@ class Server:
 
     def job_runner_of(self, config: Config, instance_id: str) -> "MergeProcess":
         return MergeProcess(self, lambda: workspace_of(config, instance_id, self))
+
+    async def spawn_worker(self, link, **_options) -> WorkerProcess:
+        self.workers = [each for each in self.workers if each.process.is_alive]
+        self.workers.append(WorkerProcess(self, link, self._around.on_error))
+        return self.workers[-1]
 
     def terminate(self) -> None:
         self._loop.call_soon_threadsafe(self._stopping.set)
@@ -239,14 +256,32 @@ class Server:
     @contextlib.contextmanager
     def _opened(self, scope: dict, first: dict):
         response, gone = Response(), asyncio.Event()
-        serve = self._serve(scope, [first], response, gone)
-        self._loop.call_soon_threadsafe(self._loop.create_task, serve)
+        worker = self._next_worker()
+        loop = worker.loop if worker else self._loop
+        if worker:
+            response.worker = worker.process
+
+            def break_off() -> None:
+                response.status = response.status if response.is_whole else BROKEN_OFF
+
+            worker.process.on_death.append(break_off)
+        serve = self._serve(worker, scope, [first], response, gone)
+        loop.call_soon_threadsafe(loop.create_task, serve)
         try:
             yield response
         finally:
-            self._loop.call_soon_threadsafe(gone.set)
+            loop.call_soon_threadsafe(gone.set)
 
-    async def _serve(self, scope, messages, response: Response, gone) -> None:
+    def _next_worker(self) -> WorkerProcess | None:
+        """Wait, as a new connection does; None without workers, or during a stop."""
+        while self._config.server.workers and self.is_listening:
+            found = self._wired and self._wired.workers.next_child()
+            if found and found.process.is_alive:
+                return found
+            SCHEDULER.sleep(0.05)
+        return None
+
+    async def _serve(self, worker, scope, messages, response: Response, gone) -> None:
         async def receive() -> dict:
             if messages:
                 return messages.pop()
@@ -258,12 +293,14 @@ class Server:
             self.changed.notify()
 
         task = asyncio.current_task()
+        wired = worker.wired if worker else self._wired
+        requests = worker.requests if worker else self._requests
         try:
-            if self._wired is not None and not self._stopping.is_set():
-                self._requests[task] = gone if scope["type"] == "websocket" else None
-                await self._wired.app(scope, receive, send)
+            if wired is not None and not self._stopping.is_set():
+                requests[task] = gone if scope["type"] == "websocket" else None
+                await wired.app(scope, receive, send)
         finally:
-            self._requests.pop(task, None)
+            requests.pop(task, None)
             response.status = response.status if response.is_whole else BROKEN_OFF
             self.changed.notify()
 
@@ -288,7 +325,7 @@ class Server:
         wired.lifecycle.draining = True
         with contextlib.suppress(LokiError, OSError):
             await end_task(starting)
-        await self._drain()
+        await self.drain(self._requests)
         is_clean = await wired.stop(self._start_deadline)
         self.has_stopped_cleanly = is_clean and has_started
         self._exit()
@@ -302,13 +339,13 @@ class Server:
 
         ingester.push = observed
 
-    async def _drain(self) -> None:
-        for gone in filter(None, self._requests.values()):
+    async def drain(self, requests: Mapping) -> None:
+        for gone in filter(None, requests.values()):
             gone.set()
-        if self._requests:
+        if requests:
             timeout_s = self._config.server.shutdown_ns_max / 1e9
-            await asyncio.wait(list(self._requests), timeout=timeout_s)
-        for task in self._requests:
+            await asyncio.wait(list(requests), timeout=timeout_s)
+        for task in requests:
             task.cancel()
 
     def _start_deadline(self) -> None:

@@ -56,6 +56,7 @@ class World:
         is_calm: whether there was no fault or restart since the last recovery. While
             this is true, no request may fail.
         disturbances: counts the faults and restarts.
+        ended_workers: counts the workers that a step has ended, which is no fault.
         is_healing: whether a recovery is ending all faults early.
         disturbers: the fibers of steps that caused a fault or restart and may still
             run.
@@ -79,7 +80,7 @@ class World:
         self.reached: Counter[str] = Counter()
         self.factor = self.weakest_factor = setup.factor
         self.is_calm = self.is_healing = self.are_overrides_empty = False
-        self.queries_count = 0
+        self.queries_count = self.ended_workers = 0
         self.disturbances = self.pushes_count = self.overrides_emptied = 0
         self.disturbers: list[Fiber] = []
         self.lost_disks: set[str] = set()
@@ -139,6 +140,7 @@ class World:
             "common.path_prefix": node.data,
             "common.instance_id": node.instance_id,
             "runtime_config.file": self.folder / "overrides.yaml",
+            "server.workers": 0 if node.number == 1 else self.setup.workers,
         }
         if self.setup.store == "bucket":
             settings["common.storage.s3.bucketnames"] = "logs"
@@ -202,10 +204,13 @@ class World:
 
     def request(self, node: Node, method: str, path: str, *args, **options) -> Response:
         """Send a request; without a fault, a 5xx or missing response is a violation."""
-        with self.watching() as was_calm:
-            response = node.server.request(method, path, *args, **options)
-            if was_calm() and (not response.is_whole or response.status >= 500):
-                raise Violation(f"a request fails without a fault: {path}: {response}")
+        disturbances, was_calm = self.disturbances, self.is_calm
+        response = node.server.request(method, path, *args, **options)
+        has_failed = not response.is_whole or response.status >= 500
+        if response.has_lost_its_worker:
+            self.reach("request lost with its worker")
+        elif has_failed and was_calm and self.disturbances == disturbances:
+            raise Violation(f"a request fails without a fault: {path}: {response}")
         return response
 
     # Time.
@@ -252,8 +257,8 @@ class World:
     @contextlib.contextmanager
     def watching(self) -> Iterator[Callable[[], bool]]:
         """Yield a function that tells whether the block has been fault-free so far."""
-        disturbances, was_calm = self.disturbances, self.is_calm
-        yield lambda: was_calm and self.disturbances == disturbances
+        count, was_calm = self.disturbances + self.ended_workers, self.is_calm
+        yield lambda: was_calm and self.disturbances + self.ended_workers == count
 
     # Data.
 

@@ -48,7 +48,8 @@ async def ready(process: ThisProcess) -> PlainTextResponse:
 @router.get("/metrics")
 async def metrics(process: ThisProcess) -> Response:
     """Metrics in Prometheus' text format."""
-    return Response(generate_latest(process.registry), media_type=_METRICS_TYPE)
+    found = await process.with_workers() if process.with_workers else process.registry
+    return Response(generate_latest(found), media_type=_METRICS_TYPE)
 
 
 @router.get("/services")

@@ -112,12 +112,14 @@ class AuditLog:
         file: the file that JSON lines are appended to. If empty, calls are written to
             the server's log, whatever its level.
         has_reads: whether callers report reads too.
+        of_main: in a worker, the log of the main process, which counts and writes.
     """
 
     file: str = ""
     clock: Clock = field(default_factory=SystemClock)
     repeats_s: float = REPEATS_S
     has_reads: bool = False
+    of_main: "AuditLog | None" = None
     _repeats: dict[_Key, dict[_Key, AuditedCall]] = field(default_factory=dict)
 
     def check_file(self) -> None:
@@ -129,16 +131,16 @@ class AuditLog:
 
     def note(self, call: AuditedCall) -> None:
         """Log an admin call, whether it succeeded or not."""
-        self._note("admin call", call)
+        self.write("admin call", call)
 
     def note_login(self, call: AuditedCall) -> None:
-        self._note("login", call)
+        self.write("login", call)
 
     def note_read(self, call: AuditedRead) -> None:
         """Log a read without its secrets."""
         call.logql = _TOKENS.sub("<secret>", call.logql)
         call.unverified_grafana_user = call.unverified_grafana_user[:USER_CHARS_MAX]
-        self._note("read", call)
+        self.write("read", call)
 
     def note_refused(self, call: AuditedCall) -> None:
         """Log a refused request.
@@ -147,6 +149,9 @@ class AuditLog:
         count, so that a flood of requests does not drown out other log lines. A count
         has only the fields that all its requests share.
         """
+        if self.of_main is not None:
+            self.of_main.note_refused(call)
+            return
         if _caller_of(call) not in self._repeats and len(self._repeats) >= CALLERS_MAX:
             call = AuditedCall(who="others", status=call.status)
         own = self._repeats.setdefault(_caller_of(call), {})
@@ -154,7 +159,7 @@ class AuditLog:
             call = replace(call, method="", route="", query="", tenant="")
         first = own.setdefault(_request_of(call), call)
         if first is call:
-            self._note(_REFUSED, call)
+            self.write(_REFUSED, call)
             self._count_repeats(call)
             return
         is_same = not first.repeats or first.query == call.query
@@ -182,10 +187,13 @@ class AuditLog:
 
     def _log_repeats(self, call: AuditedCall) -> None:
         if call.repeats:
-            self._note(_REFUSED, call)
+            self.write(_REFUSED, call)
             call.repeats = 0
 
-    def _note(self, event: str, call: AuditedCall) -> None:
+    def write(self, event: str, call: AuditedCall) -> None:
+        if self.of_main is not None:
+            self.of_main.write(event, call)
+            return
         if call.status >= 400:  # a token may have been sent as the tenant
             call = replace(call, tenant=_TOKENS.sub("<secret>", call.tenant))
         fields = msgspec.structs.asdict(call)

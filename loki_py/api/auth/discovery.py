@@ -8,7 +8,7 @@ import asyncio
 import contextlib
 import ssl
 import urllib.request
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from hashlib import sha256
 from http.client import HTTPException
 from pathlib import Path
@@ -21,7 +21,7 @@ from loki_py.api.auth.keys import Key, keys_of
 from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.lru import Lru
-from loki_py.base.runtime.reloading import ReloadStatus, read_settled
+from loki_py.base.runtime.reloading import Contents, ReloadStatus, read_settled
 from loki_py.base.runtime.tasks import TaskService, in_own_thread
 from loki_py.config.security_schema import IssuerConfig, check_secure_url
 from loki_py.config.units import NS_PER_S
@@ -82,17 +82,25 @@ class Discovery(TaskService):
 
     Args:
         folder: for the copy on disk.
+        look_in_main: replaces `look_for` in a worker, which does not start the service.
 
     Attributes:
         keys: replaced only if they have changed.
+        contents: the last responses, in the format of the copy.
     """
 
     is_essential = False
 
     def __init__(
-        self, config: IssuerConfig, folder: Path, status: ReloadStatus
+        self,
+        config: IssuerConfig,
+        folder: Path,
+        status: ReloadStatus,
+        look_in_main: Callable[[str], Awaitable[None]] | None = None,
     ) -> None:
+        self._look_in_main = look_in_main
         self.keys: Sequence[Key] = ()
+        self.contents: Contents = ()
         self._config, self._status = config, status
         self._copy = folder / f"{sha256(config.issuer.encode()).hexdigest()[:32]}.json"
         self._fetched: _Fetched | None = None
@@ -104,9 +112,11 @@ class Discovery(TaskService):
     async def start(self) -> None:
         """Load the copy on disk, if there is one; the provider is not waited for."""
         with contextlib.suppress(*_FAILURES):
-            data = await asyncio.to_thread(self._copy.read_bytes)
-            self._use(decoder_of(_Fetched).decode(data))
+            self.use((await asyncio.to_thread(self._copy.read_bytes),))
         await super().start()
+
+    def use(self, contents: Contents) -> None:
+        self._use(decoder_of(_Fetched).decode(contents[0]))
 
     async def endpoints(self) -> Endpoints:
         """Return the provider's endpoints. Raises: AccessDenied with status 503."""
@@ -122,7 +132,9 @@ class Discovery(TaskService):
             their lines again after that status, but drop them after a 401.
         """
         digest = sha256(ascii(key_id).encode()).digest()
-        if self._missing.get(digest) and not self._is_failing:
+        if self._look_in_main is not None:
+            await self._look_in_main(key_id)
+        elif self._missing.get(digest) and not self._is_failing:
             self._is_wanted.set()
         else:
             await self._wait_for_fetch()
@@ -180,7 +192,7 @@ class Discovery(TaskService):
     def _use(self, fetched: _Fetched) -> None:
         if self._fetched is None or fetched.jwks != self._fetched.jwks:
             self.keys = keys_of(fetched.jwks)
-        self._fetched = fetched
+        self._fetched, self.contents = fetched, (msgspec.json.encode(fetched),)
 
     def _fetch(self) -> _Fetched:
         issuer = self._config.issuer

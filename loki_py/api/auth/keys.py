@@ -53,11 +53,13 @@ class KeyFile:
         try:
             contents = read_settled([Path(self.path)], self.contents)
             if contents != self.contents:
-                document = json.loads(text_of(contents[0]))
-                self.keys, self.document = keys_of(document), document
-                self.contents = contents
+                self.use(contents)
         except (OSError, ValueError) as error:
             raise ConfigInvalid(f"{self.path}: {error}") from None
+
+    def use(self, contents: Contents) -> None:
+        document = json.loads(text_of(contents[0]))
+        self.keys, self.document, self.contents = keys_of(document), document, contents
 
 
 def keys_for(header: Mapping[str, Any], keys: Sequence[Key]) -> Sequence[Key]:

@@ -44,12 +44,15 @@ class TokenRegistry:
         try:
             contents = read_settled([Path(self._path)], self.contents)
             if contents != self.contents:
-                tokens = self._fixed + parse_tokens(text_of(contents[0]))
-                check_unique_tokens(tokens)
-                self._principals, self.contents = principals_of(tokens), contents
-                self.tokens = tokens
+                self.use(contents)
         except (OSError, ValueError, ConfigInvalid) as error:
             raise ConfigInvalid(f"{self._path}: {error}") from None
+
+    def use(self, contents: Contents) -> None:
+        tokens = self._fixed + parse_tokens(text_of(contents[0]))
+        check_unique_tokens(tokens)
+        self._principals, self.contents = principals_of(tokens), contents
+        self.tokens = tokens
 
 
 def principals_of(tokens: Iterable[TokenConfig]) -> Mapping[bytes, Principal]:

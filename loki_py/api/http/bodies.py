@@ -2,7 +2,7 @@
 
 import threading
 from dataclasses import dataclass, field
-from typing import Self
+from typing import Self, TypeAlias
 
 from starlette.types import Receive
 
@@ -14,8 +14,8 @@ _lock = threading.Lock()
 """Guards all reservations, because decoders add to them from their threads."""
 
 
-class BytesInFlight(Quota):
-    """Limits the bytes of all requests in progress, and each tenant's share of them."""
+BytesInFlight: TypeAlias = Quota
+"""Limits the bytes of all requests in progress, and each tenant's share of them."""
 
 
 @dataclass(slots=True)

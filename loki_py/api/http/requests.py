@@ -6,7 +6,7 @@ both in the URL of a GET and in the form of a POST.
 
 import re
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any
 from urllib.parse import parse_qsl
 
@@ -54,10 +54,8 @@ class ListenerState:
 
     context: ApiContext
     backends: Backends
-    forms: BytesInFlight = field(default_factory=lambda: BytesInFlight(FORMS_BYTES_MAX))
-    responses: BytesInFlight = field(
-        default_factory=lambda: BytesInFlight(RESPONSES_BYTES_MAX)
-    )
+    forms: BytesInFlight
+    responses: BytesInFlight
 
 
 class Parameters(QueryParams):

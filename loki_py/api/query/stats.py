@@ -140,7 +140,7 @@ def stats_of(cost: QueryCost) -> dict[str, Any]:
 
 def _plan_of(plan: LeafPlan) -> dict[str, Any]:
     return {
-        "selector": print_matchers(matchers_in(plan.scan.matchers)),
+        "selector": print_matchers(matchers_in(plan.matchers)),
         "chunks": plan.chunks_count,
         "steps": [step._asdict() for step in plan.steps],
         "tasksCount": plan.tasks_count,

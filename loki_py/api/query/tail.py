@@ -111,12 +111,11 @@ async def opened_tail(
 
     If the request is not a websocket upgrade, only validate the query and yield None.
     """
-    if is_socket(request.scope):
-        with tails.opened(tenant, params) as tail:
+    async with tails.opened(tenant, params) as tail:
+        if is_socket(request.scope):
             yield tail
-    else:
-        tails.check(tenant, params)
-        yield None
+            return
+    yield None
 
 
 @router.api_route("/loki/api/v1/tail", methods=GET_POST)

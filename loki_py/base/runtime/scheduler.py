@@ -21,7 +21,7 @@ from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
 from contextvars import Token, copy_context
 from dataclasses import dataclass, field
-from typing import Any, Generic, ParamSpec, Self, TypeVar
+from typing import Any, Generic, NamedTuple, ParamSpec, Self, TypeAlias, TypeVar
 
 from loki_py.base.runtime.checkpoints import Preemptible, current_job
 from loki_py.base.system.linux import lower_thread_priority
@@ -66,9 +66,13 @@ class Quota:
 
     def __init__(self, total: int, *, each_max: int = 0) -> None:
         self.total = total
-        self.taken = 0
+        self._taken = 0
         self._each_max = each_max or total
         self._held: dict[Hashable, int] = {}
+
+    @property
+    def taken(self) -> int:
+        return self._taken
 
     def take(self, tenant: Hashable, amount: int, *, own: int = 0) -> bool:
         """Take the amount if the tenant may have it; return whether it was taken.
@@ -77,21 +81,37 @@ class Quota:
             own: how much the calling request already holds. If the tenant holds nothing
                 else, HELD_PER_FREE does not apply: it may take all that is free.
         """
-        held = self._held.get(tenant, 0)
-        free = self.total - self.taken - amount
-        most = free * HELD_PER_FREE if held > own else self.total
-        if free < 0 or held + amount > min(most, self._each_max):
+        held = self._add(tenant, amount)
+        free = self.total - self.taken
+        most = free * HELD_PER_FREE if held - amount > own else self.total
+        if free < 0 or held > min(most, self._each_max):
+            self._add(tenant, -amount)
             return False
-        self._held[tenant] = held + amount
-        self.taken += amount
         return True
 
     def give(self, tenant: Hashable, amount: int) -> None:
-        left = self._held.pop(tenant, 0) - amount
+        left = self._add(tenant, -amount)
         assert left >= 0
-        self.taken -= amount
-        if left:
-            self._held[tenant] = left
+
+    def _add(self, tenant: Hashable, amount: int) -> int:
+        """Change what the tenant holds, and return the new amount."""
+        self._taken += amount
+        if held := self._held.pop(tenant, 0) + amount:
+            self._held[tenant] = held
+        return held
+
+
+NewQuota: TypeAlias = Callable[..., Quota]
+"""Takes the arguments of `Quota`; the result may be shared with other processes."""
+
+
+class Quotas(NamedTuple):
+    """Constructs the quotas of memory, which hold for a store and its workers."""
+
+    pushes: NewQuota = Quota
+    queries: NewQuota = Quota
+    forms: NewQuota = Quota
+    responses: NewQuota = Quota
 
 
 class FairQueue(Generic[T]):
@@ -271,11 +291,13 @@ class Job:
     Attributes:
         tenant: the request's tenant; the request gets priority once the tenant is set.
         is_over: set at the end of the block; threads stop at their next checkpoint.
+        on_end: called at the end of the block.
     """
 
     tenant: str = ""
     scheduler: Scheduler = SCHEDULER
     is_over: bool = False
+    on_end: list[Callable[[], None]] = field(default_factory=list)
     _outer: "Token[Preemptible | None] | None" = field(default=None, init=False)
 
     def __enter__(self) -> Self:
@@ -289,6 +311,8 @@ class Job:
         self.scheduler.finish(self)
         assert self._outer is not None
         current_job.reset(self._outer)
+        while self.on_end:
+            self.on_end.pop()()
 
     def admit(self, tenant: str) -> None:
         """Set the tenant, once the request is authenticated."""

@@ -10,6 +10,7 @@ import errno
 import fcntl
 import mmap
 import os
+import signal
 import socket
 import struct
 import sys
@@ -25,6 +26,7 @@ _MADV_POPULATE_READ = 22
 """The `madvise` flag that pages in a mapping (EINVAL before Linux 5.14)."""
 
 _EHWPOISON = 133
+_PR_SET_PDEATHSIG = 1
 _UNSUPPORTED = frozenset({errno.ENOTSUP, errno.ENOTTY, errno.EINVAL})
 
 _TCP_NOTSENT_LOWAT = 25
@@ -100,6 +102,16 @@ def lower_thread_priority(niceness: int) -> None:
         with suppress(OSError):  # the thread may have inherited a higher niceness
             own = os.getpriority(os.PRIO_PROCESS, os.getpid()) + niceness
             os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), own)
+
+
+def yield_to_parent() -> None:
+    """Have Linux kill this process when its parent ends, and first if memory is short.
+
+    The parent must have started it from a thread that lasts as long as the parent.
+    """
+    ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL))
+    with suppress(OSError):  # a sandbox may lack the file
+        Path("/proc/self/oom_score_adj").write_text("1000")
 
 
 def filesystem_of(folder: Path, root: Path) -> str:

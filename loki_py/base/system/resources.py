@@ -34,6 +34,15 @@ def usable_cores(root: Path = Path("/")) -> int:
     return max(min(counts), 1)
 
 
+def idle_cpu_s(root: Path = Path("/")) -> float:
+    """Return how long the cores of our affinity have been idle; 0 if unknown."""
+    if not (rows := [line.split()[:6] for line in lines_of(root / "proc/stat")]):
+        return 0
+    names = {f"cpu{number}" for number in os.sched_getaffinity(0)}
+    ticks = sum(int(row[4]) + int(row[5]) for row in rows if row and row[0] in names)
+    return ticks / os.sysconf("SC_CLK_TCK")
+
+
 def size_library_pools() -> None:
     """Give libraries a thread per usable core; call this before they are imported.
 

@@ -34,7 +34,7 @@ from loki_py.chunks.block.sections import (
 )
 from loki_py.chunks.tables import numbers_of, starts_of, texts_of_lists
 from loki_py.errors import CorruptData
-from loki_py.model.batch import EntryBatch, StreamIndex
+from loki_py.model.batch import EntryBatch, Rows, StreamIndex
 from loki_py.model.labels import LabelSet
 from loki_py.model.results import Floats
 from loki_py.model.runs import StreamRuns
@@ -110,6 +110,10 @@ class BlockFile:
         """Reuse equal label sets that are already in memory as the tenant's streams."""
         assert len(streams) == self.streams_count(tenant)
         self._streams[tenant] = streams
+
+    def forget_streams(self, tenant: str) -> None:
+        """Free the label sets that `streams` has cached."""
+        self._streams.pop(tenant, None)
 
     def series(self, tenant: str) -> "pa.RecordBatch":
         """Return the tenant's rows of the `series` table, without the tenant column."""
@@ -258,6 +262,17 @@ class BlockFile:
             self._selections = dict([*newest, (key, (parts, is_in_footer))])
         return parts
 
+    def runs_at(self, numbers: Rows | range) -> Runs:
+        """Return the runs with these numbers; see `BlockPart.runs`.
+
+        Raises: CorruptData if the footer cannot be read any more.
+        """
+        self.check_footer()
+        if isinstance(numbers, range):
+            runs = some_of(self._runs, slice(numbers.start, numbers.stop))
+            return {**runs, "run": np.arange(numbers.start, numbers.stop)}
+        return {**some_of(self._runs, numbers), "run": numbers}
+
     def read(self, part: BlockPart, columns: Columns) -> EntryBatch:
         """Return the part's rows in file order, with the tenant's streams as labels.
 
@@ -287,10 +302,8 @@ class BlockFile:
         return self._blocks[slice(*self._block_starts[number : number + 2].tolist())]
 
     def _runs_of(self, tenant: str) -> Runs:
-        self.check_footer()
         number = self._numbers[tenant]
-        start, end = self._run_starts[number : number + 2].tolist()
-        return {**some_of(self._runs, slice(start, end)), "run": np.arange(start, end)}
+        return self.runs_at(range(*self._run_starts[number : number + 2].tolist()))
 
     def _series_of(self, tenant: str) -> slice:
         number = self._numbers.get(tenant)

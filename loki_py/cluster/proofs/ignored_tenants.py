@@ -1,5 +1,6 @@
 """Notice that clients name tenants although tenancy is off, which mixes their lines."""
 
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from loki_py.base.runtime.logs import logger_of
@@ -20,17 +21,21 @@ class IgnoredTenants:
         tenant: the tenant that has all lines. A request that names it is not noted.
         own: the names that this process has seen.
         reported: those that the running members of its cluster have published.
+        forward: in a worker, passes a new name to the main process, which logs it.
     """
 
     tenant: str
     own: tuple[str, ...] = ()
     reported: frozenset[str] = frozenset()
+    forward: Callable[[str], None] | None = None
 
     def note(self, name: str) -> None:
         name = name[:TENANT_BYTES_MAX]
         if name in ("", self.tenant, *self.own) or len(self.own) >= NAMES_MAX:
             return
-        if not self.own:
+        if self.forward is not None:
+            self.forward(name)
+        elif not self.own:
             _log.warning(
                 "X-Scope-OrgID is ignored, because tenancy is off",
                 named=name,

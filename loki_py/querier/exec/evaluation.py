@@ -59,12 +59,15 @@ class Evaluation:
 
     def run(self, group: Sequence[StartedTask]) -> None:
         """Set the partial results of one task, or of several if `joins_tasks`."""
-        leaf = self._leaf
         decoded = self._rows_of(group)
         for _, alike in groupby(decoded, lambda pair: _layout_of(pair[1])):
             self._map(*zip(*alike, strict=True))
-        if self.is_over:  # the results may be incomplete, so do not cache them
-            return
+        if not self.is_over:  # otherwise the results may be incomplete
+            self.keep(group)
+
+    def keep(self, group: Sequence[StartedTask]) -> None:
+        """Reserve the memory of the tasks' partial results, and cache them."""
+        leaf = self._leaf
         for each in group:
             if each.task.partial is None:
                 size_bytes = sum(map(leaf.evaluator.bytes_of, each.partials))

@@ -25,6 +25,7 @@ from loki_py.base.runtime.scheduler import (
     LoopExecutor,
 )
 from loki_py.base.system.resources import usable_cores
+from loki_py.querier.exec.division import Delegates
 from loki_py.querier.exec.leaf_run import Threads
 from loki_py.storage.fetch import REQUESTS_MAX
 
@@ -46,18 +47,27 @@ class QueryExecutor:
         threads_count: workers of one tenant; 0 means one per core.
         concurrent_max: queries of one tenant that run at once; others are queued.
         outstanding_max: queries of one tenant that may be queued.
+        slots: those of the main process, in a worker process.
+        delegates: see `Threads`.
     """
 
     def __init__(
-        self, *, threads_count: int, concurrent_max: int, outstanding_max: int
+        self,
+        *,
+        threads_count: int,
+        concurrent_max: int,
+        outstanding_max: int,
+        slots: FairSemaphore | None = None,
+        delegates: Delegates | None = None,
     ) -> None:
+        self._delegates = delegates
         self._workers_count = threads_count or usable_cores()
         self._coordinators = _pool("leaf", max(LEAVES_MIN, 2 * concurrent_max))
         self._serving = _pool("served", LEAVES_MIN)
         self._fetchers = _pool("fetch", REQUESTS_MAX)
         self._callers = _pool("call", max(CALLS_MIN, self._workers_count))
         self._workers = _pool("querier", self._workers_count)
-        self.slots = FairSemaphore(
+        self.slots = slots or FairSemaphore(
             concurrent_max * TENANTS_AT_ONCE,
             each_max=concurrent_max,
             outstanding_max=outstanding_max,
@@ -77,7 +87,14 @@ class QueryExecutor:
         pools = self._fetchers, self._callers, self._workers
         fetchers, callers, workers = (pool.of(tenant) for pool in pools)
         run_if_free = partial(self._workers.run_if_free, tenant)
-        return Threads(fetchers, callers, workers, self._workers_count, run_if_free)
+        return Threads(
+            fetchers,
+            callers,
+            workers,
+            self._workers_count,
+            run_if_free,
+            self._delegates,
+        )
 
     async def coordinate(self, tenant: str, function: Callable[[], T]) -> T:
         """Call a function on a coordinator thread; it may wait for other threads."""

@@ -7,6 +7,9 @@ One thread coordinates, and tasks pass through two bounded windows:
 So dozens of requests are in flight while every core computes. If the leaf may stop
 early, both windows start small and grow with each task, up to their maximum sizes. Data
 in the page cache is not prefetched: the evaluating thread reads it.
+
+A group of tasks may instead be fetched and evaluated by another process; see
+`division`.
 """
 
 import math
@@ -19,6 +22,7 @@ from typing import Any, NamedTuple, cast
 
 from loki_py.cluster.peer_fragments import PeerFragment
 from loki_py.querier.context import QueryContext
+from loki_py.querier.exec.division import Delegate, Delegates, Division
 from loki_py.querier.exec.evaluation import Evaluation, StartedTask
 from loki_py.querier.exec.rows import fetch_rows
 from loki_py.querier.exec.task_queue import TaskQueue
@@ -67,6 +71,7 @@ class Threads(NamedTuple):
     Attributes:
         run_if_free: runs a function on the calling thread in place of an idle worker;
             returns False if no worker is idle.
+        delegates: the worker processes of this store, if it has any.
     """
 
     fetchers: Executor
@@ -74,6 +79,7 @@ class Threads(NamedTuple):
     workers: Executor
     workers_count: int
     run_if_free: Callable[[Callable[[], None]], bool]
+    delegates: Delegates | None = None
 
     def for_planning(self, pack: Fragment) -> Executor | None:
         """Return the threads that should plan a pack; None for the coordinator."""
@@ -88,6 +94,7 @@ class _Fetching(NamedTuple):
     started: StartedTask
     fetch: "Future[None] | None"
     share: float
+    delegate: Delegate | None
 
     @property
     def is_done(self) -> bool:
@@ -98,7 +105,8 @@ class _Evaluating(NamedTuple):
     """Tasks that one thread evaluates; `future` is None if the coordinator ran them."""
 
     group: Sequence[StartedTask]
-    future: "Future[None] | None"
+    future: "Future[Any] | None"
+    is_delegated: bool = False
 
     @property
     def is_done(self) -> bool:
@@ -129,6 +137,8 @@ class LeafRun:
         self.tasks_count = 0
         self._threads = threads
         self._add = add or leaf.evaluator.add
+        self._division = Division(threads.delegates, context.tenant, leaf.spec)
+        self._threads_count = threads.workers_count * self._division.processes_count
         self._queue = TaskQueue(leaf, context, threads.for_planning, self.stats)
         self._evaluation = Evaluation(leaf, context)
         self._fetching: deque[_Fetching] = deque()
@@ -223,10 +233,10 @@ class LeafRun:
             self._add_first()
 
     def _window_sizes(self, starting: Sequence[StartedTask] = ()) -> tuple[int, int]:
-        evaluating_max = self._threads.workers_count * EVALUATING_PER_WORKER
+        evaluating_max = self._threads_count * EVALUATING_PER_WORKER
         if not self.leaf.stops_early:
             return REQUESTS_MAX, evaluating_max
-        least = self._threads.workers_count if self._falls_short(starting) else 1
+        least = self._threads_count if self._falls_short(starting) else 1
         return (
             min(FETCHING_FIRST + 2 * self.tasks_count, REQUESTS_MAX),
             min(max(least, 1 + self.tasks_count // 2), evaluating_max),
@@ -263,13 +273,16 @@ class LeafRun:
         ):
             return False
         self._queue.pop()
-        fetch = None
+        fetch, share = None, _share_of(started)
+        delegate = self._division.delegate_of(
+            task, share, joins=self._evaluation.joins_tasks
+        )
         if _is_of_peer(task):
             fetch = self._threads.callers.submit(self._fetch, started)
-        elif task.partial is None and task.fragment.waits:
+        elif task.partial is None and task.fragment.waits and not delegate:
             fetch = self._threads.fetchers.submit(self._fetch, started)
-        share = _share_of(started) if self._evaluation.joins_tasks else math.inf
-        self._fetching.append(_Fetching(started, fetch, share))
+        share = share if self._evaluation.joins_tasks else math.inf
+        self._fetching.append(_Fetching(started, fetch, share, delegate))
         self._fetching_bytes = ahead_bytes
         return True
 
@@ -283,22 +296,29 @@ class LeafRun:
     def _next_group(self) -> tuple[int, bool]:
         """Return how many tasks to evaluate next, and whether that group is full."""
         most = 1 if self._evaluating or self.tasks_count else FIRST_GROUP_SHARE
+        delegate = self._fetching[0].delegate
         for count, total in enumerate(accumulate(f.share for f in self._fetching)):
-            if total > most:
+            if total > most or self._fetching[count].delegate is not delegate:
                 return max(count, 1), True
         return len(self._fetching), False
 
     def _start_evaluating(self) -> None:
-        group = []
+        group, delegate = [], self._fetching[0].delegate
         for _ in range(self._next_group()[0]):
-            started, fetch, _ = self._fetching[0]
+            started, fetch, _, _ = self._fetching[0]
             if fetch is not None:
                 self.context.result_of(fetch)
             self._fetching.popleft()
             self._fetching_bytes -= started.fetch_bytes
             group.append(started)
+        is_cheap = _is_cheap([each.task for each in group])
+        if delegate and not is_cheap:
+            self._evaluating.append(
+                _Evaluating(group, delegate(group), is_delegated=True)
+            )
+            return
         future, evaluate = None, partial(self._evaluation.run, group)
-        if _is_cheap([each.task for each in group]):
+        if is_cheap:
             evaluate()
         elif not (self._is_alone(group) and self._threads.run_if_free(evaluate)):
             future = self._threads.workers.submit(evaluate)
@@ -311,9 +331,14 @@ class LeafRun:
         return self._window_sizes(group)[1] == 1
 
     def _add_first(self) -> None:
-        group, future = self._evaluating[0]
-        if future is not None:
-            self.context.result_of(future)
+        group, future, is_delegated = self._evaluating[0]
+        is_evaluated = future is not None and self.context.result_of(future)
+        if is_delegated and is_evaluated:
+            self._evaluation.keep(group)
+        elif is_delegated:
+            self.context.result_of(
+                self._threads.workers.submit(self._evaluation.run, group)
+            )
         self._evaluating.popleft()
         for started in group:
             self._rows_scanned += started.task.fragment.rows_max

@@ -96,7 +96,7 @@ class ServedLeaves:
             planned = plan.leaves[spec.leaf]
             cache = self._results.of_leaf(spec.query, plan, spec.leaf)
             leaf = LeafScan(
-                planned.scan, planned.evaluator, plan.early_stop, cache=cache
+                planned.scan, planned.evaluator, plan.early_stop, spec, cache
             )
             samples = _Samples(context.memory, leaf.evaluator.bytes_of)
             add = None if isinstance(plan, LogPlan) else samples.add

@@ -4,7 +4,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from loki_py.scan.spec import ReadStats, Scan, Skipped
+from loki_py.model.matchers import Conditions
+from loki_py.scan.spec import ReadStats, Skipped
 
 TASKS_LISTED_MAX = 200
 
@@ -27,7 +28,7 @@ class LeafPlan:
         tasks: descriptions of the first TASKS_LISTED_MAX tasks.
     """
 
-    scan: Scan
+    matchers: Conditions
     chunks_count: int
     steps: Sequence[Pruned]
     tasks: Sequence[str]

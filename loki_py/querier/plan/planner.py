@@ -271,14 +271,7 @@ class Planner:
         return UnsplitRows(groups, split, rows_min)
 
     def _row_groups_task(self, groups: RowGroups) -> ScanTask:
-        scan, task = self._leaf.scan, self._task_of(groups)
-        # Delete predicates and duplicate hashes need the lines, not promoted fields.
-        fields = None if task.has_filters else scan.fields
-        # In a multi-tenant query, the row filter would see the stored labels, which
-        # lack `__tenant_id__`.
-        row_filter = None if task.relabel else scan.prefilter.row_filter
-        groups = replace(groups, row_filter=row_filter, fields=fields)
-        return replace(task, fragment=groups)
+        return with_pushdown(self._task_of(groups), groups, self._leaf.scan)
 
     def _task_of(self, fragment: Fragment) -> ScanTask:
         """Return the task that reads a fragment, with the row filters that it needs."""
@@ -406,6 +399,16 @@ class Planner:
         if not task.tombstones:
             return key
         return f"{key} {active.requests!r}" if active.retention == FOR_EVER else ""
+
+
+def with_pushdown(task: ScanTask, groups: RowGroups, scan: Scan) -> ScanTask:
+    """Return the task for row groups, with the row filter and fields that apply."""
+    # Delete predicates and duplicate hashes need the lines, not promoted fields.
+    fields = None if task.has_filters else scan.fields
+    # In a multi-tenant query, the row filter would see the stored labels, which lack
+    # `__tenant_id__`.
+    row_filter = None if task.relabel else scan.prefilter.row_filter
+    return replace(task, fragment=replace(groups, row_filter=row_filter, fields=fields))
 
 
 def _with_keys(groups: RowGroups, query: BloomQuery, stats: ReadStats) -> PackSelection:

@@ -7,8 +7,8 @@ Entries that arrive both ways are shown once.
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncGenerator, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, field, replace
 
 import numpy as np
@@ -104,6 +104,30 @@ class TailMetrics:
 
 
 @dataclass(slots=True)
+class TailSlots:
+    """Counts the open tails of each tenant, also those of worker processes."""
+
+    _open: Counter[str] = field(default_factory=Counter)
+
+    @asynccontextmanager
+    async def slot(self, tenant: str, count_max: int) -> AsyncIterator[None]:
+        """Count a tail until the end of the context. Raises: QueryLimitExceeded."""
+        count = self._open[tenant] + 1
+        if count_max and count > count_max:
+            raise QueryLimitExceeded(
+                "max concurrent tail requests limit exceeded, count > limit"
+                f" ({count} > {count_max})"
+            )
+        self._open[tenant] = count
+        try:
+            yield
+        finally:
+            self._open[tenant] -= 1
+            if not self._open[tenant]:
+                del self._open[tenant]
+
+
+@dataclass(slots=True)
 class TailQuerier:
     """Opens tails for all tenants.
 
@@ -122,15 +146,18 @@ class TailQuerier:
     metrics: TailMetrics
     duration_ns_max: int
     policy: LabelPolicy = field(default_factory=lambda: UNRESTRICTED)
-    _open: Counter[str] = field(default_factory=Counter)
+    slots: TailSlots = field(default_factory=TailSlots)
     _hubs: dict[str, TailHub] = field(default_factory=dict)
 
     def restricted_to(self, policy: LabelPolicy) -> "TailQuerier":
         """Return a view that sees only some streams; it shares the count of tails."""
         return replace(self, querier=self.querier.restricted_to(policy), policy=policy)
 
-    def check(self, tenant: str, request: TailQuery) -> None:
-        """Check a request before anything is opened.
+    @asynccontextmanager
+    async def opened(
+        self, tenant: str, request: TailQuery
+    ) -> AsyncIterator["TailSession"]:
+        """Check a request and return its tail, open until the end of the context.
 
         Raises: RequestRejected.
         """
@@ -143,30 +170,9 @@ class TailQuerier:
         rules.metadata_span(
             limits, start_ns=request.start_ns, end_ns=end_ns, now_ns=now_ns
         )
-        count_max = limits.tail_requests_max
-        count = self._open[tenant] + 1
-        if count_max and count > count_max:
-            raise QueryLimitExceeded(
-                "max concurrent tail requests limit exceeded, count > limit"
-                f" ({count} > {count_max})"
-            )
-
-    @contextmanager
-    def opened(self, tenant: str, request: TailQuery) -> Iterator["TailSession"]:
-        """Return a tail, open until the end of the context.
-
-        Raises: RequestRejected, see `check`.
-        """
-        self.check(tenant, request)
-        self._open[tenant] += 1
-        self.metrics.active.inc()
-        try:
-            yield TailSession(self, tenant, request)
-        finally:
-            self.metrics.active.dec()
-            self._open[tenant] -= 1
-            if not self._open[tenant]:
-                del self._open[tenant]
+        async with self.slots.slot(tenant, limits.tail_requests_max):
+            with self.metrics.active.track_inprogress():
+                yield TailSession(self, tenant, request)
 
     @contextmanager
     def joined(self, tenant: str, reader: Reader) -> Iterator[TailHub]:

@@ -132,7 +132,7 @@ def test_server_works_without_linux_only_calls(tmp_path):
 def test_no_other_module_makes_linux_only_calls():
     calls = re.compile(
         r"os\.(f(data)?sync|posix_fadvise|setpriority|sched_|RWF_)|\.madvise|\"/?proc/"
-        r"|socket\.(TCP_(?!NODELAY)|SO_(?!REUSEADDR|KEEPALIVE|RCVBUF))"
+        r"|socket\.(TCP_(?!NODELAY)|SO_(?!REUSEADDR|KEEPALIVE|RCVBUF|SNDBUF))"
     )
     package = Path(system.__file__).parents[2]
 
@@ -140,4 +140,4 @@ def test_no_other_module_makes_linux_only_calls():
         path.name for path in package.rglob("*.py") if calls.search(path.read_text())
     ]
 
-    assert sorted(found) == ["linux.py", "resources.py"]
+    assert sorted(found) == ["linux.py", "resources.py", "shared_memory.py"]

@@ -1,0 +1,75 @@
+"""Add the metrics of workers to those of the main process. Pure.
+
+Counters and histograms add up, and keep what a worker had reported before it ended.
+Most gauges describe the whole store already, and are those of the main process.
+"""
+
+from collections.abc import Iterable, Sequence
+from typing import TypeAlias
+
+from prometheus_client import CollectorRegistry, Metric
+from prometheus_client.registry import Collector
+
+ADDED_GAUGES = frozenset({
+    "loki_inflight_requests",
+    "loki_querier_tail_active",
+    "loki_py_result_cache_bytes",
+    "process_resident_memory_bytes",
+})  # fmt: skip
+
+RETAINED_MAX = 100_000
+"""With more series of one metric from ended workers, their counts are forgotten."""
+
+_Series: TypeAlias = tuple[str, tuple[tuple[str, str], ...]]
+Samples: TypeAlias = dict[str, dict[_Series, float]]
+"""The value of each series, by the name of its metric."""
+
+
+def samples_of(registry: CollectorRegistry) -> Samples:
+    """Return what a worker adds."""
+    return {
+        metric.name: {
+            series: value
+            for series, value in _values_of(metric).items()
+            if series[0] != f"{metric.name}_created"
+        }
+        for metric in registry.collect()
+        if metric.type in {"counter", "histogram"} or metric.name in ADDED_GAUGES
+    }
+
+
+def with_ended(retained: Samples, last: Samples) -> Samples:
+    """Return the counts of all ended workers, given the last samples of another."""
+    names = {*retained, *last} - ADDED_GAUGES
+    sums = {name: _sum_of({}, name, (retained, last)) for name in names}
+    return {name: each for name, each in sums.items() if len(each) <= RETAINED_MAX}
+
+
+class Totals(Collector):
+    """The metrics of the main process, which has all that workers have, with theirs."""
+
+    def __init__(self, own: Sequence[Metric], others: Sequence[Samples]) -> None:
+        self._metrics = own
+        for metric in own:
+            values, metric.samples = (
+                _sum_of(_values_of(metric), metric.name, others),
+                [],
+            )
+            for (name, labels), value in values.items():
+                metric.add_sample(name, dict(labels), value)
+
+    def collect(self) -> Iterable[Metric]:
+        return self._metrics
+
+
+def _values_of(metric: Metric) -> dict[_Series, float]:
+    return {(s.name, tuple(s.labels.items())): s.value for s in metric.samples}
+
+
+def _sum_of(
+    values: dict[_Series, float], name: str, others: Iterable[Samples]
+) -> dict[_Series, float]:
+    for samples in others:
+        for series, value in samples.get(name, {}).items():
+            values[series] = values.get(series, 0) + value
+    return values

@@ -1,0 +1,72 @@
+"""Run a range query in the worker that has its cached results; both ends.
+
+Rendezvous hashing chooses that worker, whichever connection the query came on. The
+worker that got the request still checks the caller, and encodes the response.
+"""
+
+from collections import Counter
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import cast
+
+import mmh3
+
+from loki_py.model.label_policy import LabelPolicy
+from loki_py.querier.requests import QueryResponse, RangeRequest
+from loki_py.querier.service import Querier
+from loki_py.querier.sources.catalog import Sources
+from loki_py.workers.link import Link, LinkLost
+from loki_py.workers.reads import MainSource, View
+
+FORWARDED_MAX = 4
+"""While a worker runs this many of our queries, the next one in rank is chosen."""
+
+LIMIT_MAX = 10_000
+"""A query for more lines is not forwarded; its result is too large for the cache."""
+
+
+@dataclass(slots=True)
+class PanelRouter:
+    """The caller's end; `forward` is a `querier.service.Forward`.
+
+    Attributes:
+        links: to the other workers, by their number.
+    """
+
+    own_number: int
+    links: Mapping[int, Link]
+    _running: Counter[int] = field(default_factory=Counter)
+
+    async def forward(
+        self, tenant: str, request: RangeRequest, sources: Sources
+    ) -> QueryResponse | None:
+        if request.afresh or request.limit > LIMIT_MAX:
+            return None
+        key = ascii((tenant, request.query)).encode()
+        free = (each for each in self.links if self._running[each] < FORWARDED_MAX)
+        number = max((self.own_number, *free), key=lambda each: mmh3.hash(key, each))
+        if number == self.own_number:
+            return None
+        view = cast("MainSource", sources.ingesters[0]).view
+        self._running[number] += 1
+        try:
+            calls = self.links[number].proxy(PanelCalls)
+            return await calls.query_range(tenant, request, sources.policy, view)
+        except LinkLost:
+            return None
+        finally:
+            self._running[number] -= 1
+
+
+@dataclass(frozen=True, slots=True)
+class PanelCalls:
+    """The other end; its queriers do not forward."""
+
+    queriers: Mapping[View, Querier]
+
+    async def query_range(
+        self, tenant: str, request: RangeRequest, policy: LabelPolicy, view: View
+    ) -> QueryResponse:
+        return (
+            await self.queriers[view].restricted_to(policy).query_range(tenant, request)
+        )

@@ -1,0 +1,148 @@
+"""Let a worker read the ingesters that the main process reads; both ends.
+
+The main process selects the fragments, and keeps them until the query has ended. The
+worker reads those of the store's own ingester itself. Its calls to other members of a
+cluster pass through the main process, which has the connections.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any, Literal, TypeAlias, cast
+from weakref import WeakValueDictionary
+
+from loki_py.base.runtime.checkpoints import current_job
+from loki_py.base.runtime.scheduler import Job
+from loki_py.cluster.protocols import (
+    EntrySource,
+    InstanceLost,
+    PatternSources,
+    Selection,
+    no_arrivals,
+)
+from loki_py.cluster.replicas.remote_fragments import Peer, RemoteFragment
+from loki_py.errors import Overloaded
+from loki_py.querier.exec.executor import QueryExecutor
+from loki_py.scan.spec import Scan
+from loki_py.workers.link import RemoteContext
+from loki_py.workers.parcels import Parcel
+from loki_py.workers.references import FileUnreadable, References
+
+SELECTS_MAX = 5
+"""How often a scan is selected, if a file is deleted before the worker opens it."""
+
+View: TypeAlias = Literal["complete", "partial", "backlog"]
+"""How a ring is read; see `ReplicatedSource.allowing_partial` and `waiting_for_all`."""
+
+
+@dataclass(slots=True, kw_only=True)
+class ReadCalls:
+    """The end of the main process.
+
+    Attributes:
+        on_damaged: see `Ingester.note_damaged`.
+        check_store: see `WiredStore.check`.
+        peers: the clients of the members that workers have been told of.
+    """
+
+    sources: Mapping[View, EntrySource]
+    pattern_sources: Mapping[View, PatternSources]
+    on_lost: Callable[[str], None] | None
+    on_damaged: Callable[[int], bool]
+    check_store: Callable[[], bool]
+    references: References
+    peers: WeakValueDictionary[str, Peer]
+
+    @asynccontextmanager
+    async def selection(
+        self, view: View, tenant: str, scan: Scan
+    ) -> AsyncIterator[Parcel]:
+        found = await self.sources[view].select(tenant, scan)
+        for each in found.fragments:
+            if isinstance(each, RemoteFragment):
+                self.peers[each.selection.peer.instance_id] = each.selection.peer
+        sent = replace(found, streams=(), range_digests=None, arrivals=no_arrivals)
+        pack = partial(self.references.pack, sent)
+        yield await asyncio.to_thread(pack) if found.fragments else pack()
+
+    async def listed(self, view: View, method: str, *args: Any, **options: Any) -> Any:
+        """Call `series`, `labels` or `patterns`."""
+        sources = self.pattern_sources if method == "patterns" else self.sources
+        return await getattr(sources[view], method)(*args, **options)
+
+    async def relay(
+        self, instance_id: str, method: str, request: Any, payload: bytes
+    ) -> list[bytes]:
+        if (peer := self.peers.get(instance_id)) is None:
+            raise InstanceLost(instance_id, "it has left the ring")
+        return await peer.fetch(method, request, payload)
+
+    async def uses_former_store(self) -> bool:
+        return await asyncio.to_thread(self.check_store)
+
+    async def note_damaged(self, generation: int) -> bool:
+        return self.on_damaged(generation)
+
+    def note_lost(self, instance_id: str) -> None:
+        if self.on_lost is not None:
+            self.on_lost(instance_id)
+
+
+@dataclass(slots=True)
+class RelayedPeer:
+    """A worker's client for another member; a `Peer`."""
+
+    calls: ReadCalls
+    instance_id: str
+    applies_restrictions: bool = True
+
+    async def fetch(
+        self, method: str, request: Any, payload: bytes = b""
+    ) -> list[bytes]:
+        return await self.calls.relay(self.instance_id, method, request, payload)
+
+
+@dataclass(frozen=True, slots=True)
+class MainSource:
+    """The worker's end; an `EntrySource` and `PatternSources`."""
+
+    calls: ReadCalls
+    references: References
+    executor: QueryExecutor
+    view: View
+
+    async def select(self, tenant: str, scan: Scan) -> Selection:
+        # Compiled filters cannot be sent, and a selection needs only the strings.
+        strings = replace(scan.prefilter, row_filter=None, level_filter=None)
+        scan = replace(scan, prefilter=strings, fields=None)
+        for _ in range(SELECTS_MAX):
+            try:
+                return await self._selection(tenant, scan)
+            except FileUnreadable as error:
+                if await self.calls.note_damaged(error.generation):
+                    raise
+            except OSError as error:
+                raise Overloaded(f"recent entries cannot be mapped: {error}") from error
+        raise Overloaded(f"block files have changed {SELECTS_MAX} times; try again")
+
+    async def _selection(self, tenant: str, scan: Scan) -> Selection:
+        job = current_job.get()
+        assert isinstance(job, Job)
+        pinned = cast("RemoteContext", self.calls.selection(self.view, tenant, scan))
+        unpack = partial(self.references.unpack, await pinned.enter())
+        job.on_end.append(pinned.leave)
+        if job.is_over:  # another part of the query has failed
+            pinned.leave()
+        found: Selection = await self.executor.coordinate(tenant, unpack)
+        return found
+
+    async def series(self, *args: Any, **options: Any) -> Any:
+        return await self.calls.listed(self.view, "series", *args, **options)
+
+    async def labels(self, *args: Any, **options: Any) -> Any:
+        return await self.calls.listed(self.view, "labels", *args, **options)
+
+    async def patterns(self, *args: Any, **options: Any) -> Any:
+        return await self.calls.listed(self.view, "patterns", *args, **options)

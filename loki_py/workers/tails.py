@@ -1,0 +1,72 @@
+"""Let a worker's tails follow the new entries that the main process gets; both ends."""
+
+import itertools
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+from loki_py.cluster.protocols import Arrivals, EntryFeed, Subscription
+from loki_py.errors import Unavailable
+from loki_py.model.selector_index import Followed
+from loki_py.scan.digests import NO_KEYS, Keys
+
+
+@dataclass(slots=True)
+class FeedCalls:
+    """The end of the main process: the subscriptions of one worker, by its numbers."""
+
+    feed: EntryFeed
+    _open: dict[int, Subscription] = field(default_factory=dict)
+
+    def open(self, number: int, tenant: str) -> None:
+        self._open[number] = self.feed.tail(tenant)
+
+    def follow(self, number: int, selectors: Sequence[Followed]) -> None:
+        self._open[number].follow(selectors)
+
+    async def begun(self, number: int) -> None:
+        await self._subscription(number).begun()
+
+    async def arrivals(self, number: int, known: Keys) -> Arrivals:
+        return await self._subscription(number).arrivals(known)
+
+    def close(self, number: int) -> None:
+        if subscription := self._open.pop(number, None):
+            subscription.close()
+
+    def close_all(self) -> None:
+        for number in [*self._open]:
+            self.close(number)
+
+    def _subscription(self, number: int) -> Subscription:
+        if number not in self._open:
+            raise Unavailable("the tail's subscription has ended")
+        return self._open[number]
+
+
+class MainFeed:
+    """The worker's end; an `EntryFeed`."""
+
+    def __init__(self, calls: FeedCalls) -> None:
+        self._calls, self._numbers = calls, itertools.count()
+
+    def tail(self, tenant: str) -> Subscription:
+        self._calls.open(number := next(self._numbers), tenant)
+        return _Subscription(self._calls, number)
+
+
+@dataclass(frozen=True, slots=True)
+class _Subscription:
+    calls: FeedCalls
+    number: int
+
+    def follow(self, selectors: Sequence[Followed]) -> None:
+        self.calls.follow(self.number, selectors)
+
+    async def begun(self) -> None:
+        await self.calls.begun(self.number)
+
+    async def arrivals(self, known: Keys = NO_KEYS) -> Arrivals:
+        return await self.calls.arrivals(self.number, known)
+
+    def close(self) -> None:
+        self.calls.close(self.number)
