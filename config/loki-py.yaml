@@ -44,6 +44,7 @@ server:
   graceful_shutdown_timeout: 30s    # time for running requests after SIGTERM
   log_level: info                   # debug, info, warn, error
   log_format: logfmt                # or json
+  workers: 0                        # further processes for pushes and queries, or auto
 
 # If off, anyone who can connect may do everything. If on, every request but /ready and /docs
 # needs a token: `Authorization: Bearer …`, or as the password of basic authentication.
@@ -243,7 +244,7 @@ ingester_client:
     tls_server_name: ""
 
 querier:
-  max_concurrent: 4                 # running queries; more are queued
+  max_concurrent: 4                 # running queries; if unset, at least 2 per worker
   worker_threads: 0                 # threads that read and evaluate; 0: one per core
   memory_ceiling: 0B                # for running queries; 0: half of the memory
   tail_max_duration: 1h             # a tail is closed after this; clients reconnect

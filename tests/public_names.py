@@ -31,7 +31,7 @@ CHART_VALUES = Path(__file__).parents[1] / "helm" / "loki-py" / "values.yaml"
 SUFFIXES = {"counter": "_total", "info": "_info"}
 
 # Together, these configurations register every metric.
-SINGLE_PROCESS = ("syslog.udp_listen_port=1514",)
+SINGLE_PROCESS = ("syslog.udp_listen_port=1514", "server.workers=1")
 AZURE = (
     (
         "common.storage.azure.connection_string="

@@ -29,6 +29,7 @@ PATTERNS = (
     "wire/test_label_*.py",
     "wire/test_otlp_decoding.py",
     "wire/test_push_*.py",
+    "workers",
     "test_docs_*.py",
     "test_launcher.py",
     "test_required_programs.py",

@@ -307,6 +307,20 @@ groups:
         annotations:
           summary: Tenants are mixed.
 
+      - alert: LokiPyWorkerEnded
+        expr: max by (job) (loki_py_problems{kind="worker_ended"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: A worker has ended.
+
+      - alert: LokiPyCoresUnused
+        expr: max by (job) (loki_py_problems{kind="cores_unused"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The process is saturated while cores are free.
+
       - alert: LokiPyClocksDiffer
         expr: max by (job) (loki_py_problems{kind="clocks_differ"}) > 0
         for: 15m

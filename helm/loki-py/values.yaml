@@ -221,6 +221,8 @@ singleBinary:
   priorityClassName: ""
   podAnnotations: {}
   podLabels: {}
+  # Further processes in each pod, or auto, which follows the limits in resources.
+  workers: 0
   extraArgs: []
   extraEnv: []
   # Standard volumes and mounts, for example for rules or certificates: see README.md.
@@ -252,6 +254,7 @@ write:
   priorityClassName: ""
   podAnnotations: {}
   podLabels: {}
+  workers: 0
   extraArgs: []
   extraEnv: []
   extraVolumes: []
@@ -284,6 +287,7 @@ read:
   priorityClassName: ""
   podAnnotations: {}
   podLabels: {}
+  workers: 0
   extraArgs: []
   extraEnv: []
   extraVolumes: []
@@ -315,6 +319,7 @@ backend:
   priorityClassName: ""
   podAnnotations: {}
   podLabels: {}
+  workers: 0
   extraArgs: []
   extraEnv: []
   extraVolumes: []

@@ -64,9 +64,8 @@ class ReadPath:
             ),
         )
         self.results = ResultCache(base.store.shared, clock=base.clock)
-        self._metrics = QueryMetrics(
-            base.registry, self.executor.slots, self._memory, self.results
-        )
+        slots = None if base.main else self.executor.slots
+        self._metrics = QueryMetrics(base.registry, slots, self._memory, self.results)
         self.services: Mapping[str, Service] = {
             **deletion.services,
             "querier": Hooks(self._start, self._stop),

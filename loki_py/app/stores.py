@@ -2,10 +2,11 @@
 
 import asyncio
 import os
+import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 
 from prometheus_client import CollectorRegistry
@@ -221,11 +222,19 @@ class _WorkersStore(DeferredStore):
         former: FilesystemStore | Bucket,
         check: Callable[[], bool],
     ) -> None:
-        def choose() -> ObjectStore:
-            chosen = former if check() else configured
+        starting = threading.Lock()
+
+        @cache
+        def started(*, is_former: bool) -> ObjectStore:
+            chosen = former if is_former else configured
             if not isinstance(chosen, FilesystemStore):  # whose start writes
                 chosen.start()
             return chosen
+
+        def choose() -> ObjectStore:
+            is_former = check()
+            with starting:
+                return started(is_former=is_former)
 
         super().__init__(choose)
         self._check = check

@@ -108,6 +108,7 @@ class Wired:
             on_stop: called after the decision whether to flush, before services stop.
         """
         if self.workers is not None:
+            self.lifecycle.draining = True
             await self.workers.drain()
         if self.ingesters.cluster is not None:
             await self.ingesters.cluster.prepare_stop()

@@ -38,7 +38,6 @@ class _Server:
 
     def __init__(self, main: Link, inbox: socket.socket) -> None:
         self._main, self._inbox, self._tasks = main, inbox, Tasks()
-        inbox.setblocking(False)
 
     async def start(self, setup: Setup) -> None:
         # The main process has logged the warnings about settings, and sends the level.

@@ -11,12 +11,13 @@ import signal
 import socket
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import cast
 
 from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.tasks import Tasks
 from loki_py.base.system.resources import POOL_VARIABLES, usable_cores
 from loki_py.workers.link import Link
 from loki_py.workers.pool import WorkerPool
@@ -34,19 +35,26 @@ SEND_BUFFER_BYTES = 4 << 20
 _log = logger_of("workers")
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class ChildProcess:
-    """A `pool.Child`."""
+    """A `pool.Child`.
+
+    Attributes:
+        unread: the worker's end of the inbox.
+        reassign: takes each client that the worker has left there.
+    """
 
     process: subprocess.Popen[bytes]
     inbox: socket.socket
+    unread: socket.socket
+    reassign: Callable[[socket.socket], object] = socket.socket.close
 
     @property
     def pid(self) -> int:
         return self.process.pid
 
     def give(self, connection: socket.socket, sender: int) -> bool:
-        """Send a connection; return False if the inbox is full or closed."""
+        """Send a connection; return False if the inbox is full."""
         try:
             socket.send_fds(self.inbox, [bytes([sender])], [connection.fileno()])
         except OSError:
@@ -61,7 +69,9 @@ class ChildProcess:
 
     async def end(self) -> str:
         self.process.kill()
-        self.inbox.close()
+        with self.inbox, self.unread:
+            for sender, connection in received(self.unread):
+                (self.reassign if sender == CLIENT else socket.socket.close)(connection)
         while (status := self.process.poll()) is None:  # noqa: ASYNC110  # has no event
             await asyncio.sleep(POLL_S)
         if status >= 0:
@@ -77,19 +87,19 @@ async def spawn(link: Link, *, threads_count: int) -> ChildProcess:
     ours, theirs = socket.socketpair()
     with theirs:
         await connect(link, ours)
-        inbox, their_inbox = socket.socketpair(type=socket.SOCK_SEQPACKET)
-        inbox.setblocking(False)
-        with their_inbox:
-            inherited = theirs.fileno(), their_inbox.fileno()
-            # With -P, files in the working directory cannot take the place of modules.
-            module = "-P", "-m", "loki_py.app.worker_process"
-            process = subprocess.Popen(  # noqa: ASYNC220, S603  # our own program
-                [sys.executable, *module, *map(str, inherited)],
-                stdin=subprocess.DEVNULL,
-                pass_fds=inherited,
-                env=os.environ | dict.fromkeys(pools, str(threads_count)),
-            )
-    return ChildProcess(process, inbox)
+        inbox, unread = socket.socketpair(
+            type=socket.SOCK_SEQPACKET | socket.SOCK_NONBLOCK
+        )
+        inherited = theirs.fileno(), unread.fileno()
+        # With -P, files in the working directory cannot take the place of modules.
+        module = "-P", "-m", "loki_py.app.worker_process"
+        process = subprocess.Popen(  # noqa: ASYNC220, S603  # our own program
+            [sys.executable, *module, *map(str, inherited)],
+            stdin=subprocess.DEVNULL,
+            pass_fds=inherited,
+            env=os.environ | dict.fromkeys(pools, str(threads_count)),
+        )
+    return ChildProcess(process, inbox, unread)
 
 
 async def connect(link: Link, end: socket.socket) -> None:
@@ -111,7 +121,17 @@ async def distribute(listening: socket.socket, pool: WorkerPool) -> None:
     If they accepted connections themselves, one would often take those of a whole
     burst.
     """
-    loop = asyncio.get_running_loop()
+    loop, reassigned = asyncio.get_running_loop(), Tasks()
+
+    async def assign(connection: socket.socket) -> None:
+        with connection:
+            while True:
+                child = cast("ChildProcess | None", pool.next_child())
+                if child is not None and child.give(connection, CLIENT):
+                    child.reassign = lambda left: reassigned.start(assign(left))
+                    return
+                await asyncio.sleep(POLL_S)
+
     while True:
         try:
             connection, _ = await loop.sock_accept(listening)
@@ -120,10 +140,5 @@ async def distribute(listening: socket.socket, pool: WorkerPool) -> None:
         except OSError as error:
             _log.warning("cannot accept a connection", error=str(error))
             await asyncio.sleep(ACCEPT_RETRY_S)
-            continue
-        with connection:
-            while True:
-                child = cast("ChildProcess | None", pool.next_child())
-                if child is not None and child.give(connection, CLIENT):
-                    break
-                await asyncio.sleep(POLL_S)
+        else:
+            await assign(connection)

@@ -95,7 +95,7 @@ def serve_workers(
         finally:
             feeds.close_all()
 
-    pool.serving = serving
+    pool.serving, pool.is_stopping = serving, lambda: process.lifecycle.draining
 
 
 def _read_calls_of(base: Base, pool: WorkerPool, ingesters: Ingesters) -> ReadCalls:

@@ -25,9 +25,7 @@ _NO_ROWS = np.zeros(0, np.int64)
 
 
 class HeadSection:
-    """A range of consecutive head rows; the `stream` column holds refs.
-
-    Only a result of `reduced` can be empty.
+    """A non-empty range of consecutive head rows; the `stream` column holds refs.
 
     Args:
         unordered: the streams with an out-of-order row in this section, that is, a row
@@ -72,8 +70,6 @@ class HeadSection:
         Duplicates of earlier entries of the head are left out; the second result is
         their count.
         """
-        if not self.batches:
-            return _NO_ROWS, 0
         refs = joined_arrays([batch.stream for batch in self.batches])
         rows = (local_of_ref.take(refs) >= 0).nonzero()[0]
         if start_ns > self.min_ns or end_ns <= self.max_ns:
@@ -83,14 +79,6 @@ class HeadSection:
             return rows, 0
         unique = np.setdiff1d(rows, self._repeated_rows(), assume_unique=True)
         return unique, len(rows) - len(unique)
-
-    def reduced(
-        self, local_of_ref: LocalOfRef, *, start_ns: int, end_ns: int
-    ) -> "HeadSection":
-        """Return an open section with only the rows of `find`."""
-        rows, _ = self.find(local_of_ref, start_ns=start_ns, end_ns=end_ns)
-        batches = self.take(rows, Columns())
-        return HeadSection(batches, self._unordered[:0], (), is_closed=False)
 
     def times_of(self, rows: Rows) -> Rows:
         return joined_arrays([batch.timestamp_ns for batch in self.batches]).take(rows)

@@ -36,7 +36,7 @@ Short metadata columns are combined up to this limit, because each call is expen
 """
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, weakref_slot=True)
 class EntryBatch:
     """Entries of one tenant as columns of equal length n.
 

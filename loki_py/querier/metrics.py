@@ -15,15 +15,16 @@ class QueryMetrics:
     def __init__(
         self,
         registry: CollectorRegistry,
-        slots: FairSemaphore,
+        slots: FairSemaphore | None,
         memory: QueryMemory,
         results: ResultCache,
     ) -> None:
         new = Metrics(registry, "loki_py_")
-        queued = new.gauge("queries_queued", "Queries waiting in the queue.")
-        queued.set_function(lambda: slots.waiting_count)
-        running = new.gauge("queries_running", "Queries currently running.")
-        running.set_function(lambda: slots.running_count)
+        if slots is not None:  # a worker uses those of the main process
+            queued = new.gauge("queries_queued", "Queries waiting in the queue.")
+            queued.set_function(lambda: slots.waiting_count)
+            running = new.gauge("queries_running", "Queries currently running.")
+            running.set_function(lambda: slots.running_count)
         new.gauge(
             "query_memory_bytes", "Memory that running queries have reserved."
         ).set_function(lambda: memory.taken)

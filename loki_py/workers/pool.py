@@ -137,6 +137,7 @@ class WorkerPool:
 
     Attributes:
         serving: serves the objects of the main process on a link, during a block.
+        is_stopping: if so, no worker is replaced; systemd signals all at once.
         scans, packs: give work of the main process to the workers.
     """
 
@@ -162,7 +163,8 @@ class WorkerPool:
         self._turns = itertools.count()
         self._retained: Samples = {}
         self._last_end = 0.0, ""
-        self._was_complete = self._is_draining = False
+        self._was_complete = False
+        self.is_stopping: Callable[[], bool] = lambda: False
         new = Metrics(registry, "loki_py_")
         running = new.gauge("workers", "Worker processes that serve requests.")
         running.set_function(lambda: len(self._started))
@@ -176,8 +178,7 @@ class WorkerPool:
             self._tasks[number] = supervise(keep, "worker", is_essential=True)
 
     async def drain(self) -> None:
-        """Let all workers finish their requests, and end them."""
-        self._is_draining = True
+        """Let all workers finish their requests, once `is_stopping`."""
         for worker in self._started.values():
             worker.calls.stop()
         if tasks := [self._tasks[number] for number in self._started]:
@@ -247,7 +248,7 @@ class WorkerPool:
                 has_started, reason = await self._run(number)
             except OSError as error:
                 has_started, reason = False, f"it cannot be started: {error}"
-            if self._is_draining:
+            if self.is_stopping():
                 return
             self._ends.inc()
             _log.error(

@@ -1,6 +1,6 @@
 """Pass fragments to another process of this store, without copying what they refer to.
 
-A block file is passed as its path, and the receiver maps it. Closed sections of heads
+A block file is passed as its path, and the receiver maps it. The rows of heads
 and long lists of streams are put into shared memory once, and passed as their address.
 The sender must keep such an object until the receiver has unpacked it. The receiver
 caches it until the sender has dropped it.
@@ -11,10 +11,10 @@ import io
 import os
 import pickle
 import threading
+import weakref
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
-from weakref import WeakKeyDictionary
 
 from loki_py.base.system.mapped_file import MappedFile
 from loki_py.base.system.shared_memory import Address, SharedMemory
@@ -27,11 +27,12 @@ from loki_py.cluster.replicas.remote_fragments import (
 )
 from loki_py.errors import CorruptData, DataUnreadable
 from loki_py.index.series import SeriesSubset, SeriesTable
+from loki_py.ingester import head
 from loki_py.ingester.block_fragments import BlockFragment, FileScan
 from loki_py.ingester.blockstore import BlockStore, LocalFile, open_file
 from loki_py.ingester.head_rows import HeadSection
 from loki_py.ingester.selection import HeadFragment, SelectedStreams
-from loki_py.model.batch import Rows
+from loki_py.model.batch import EntryBatch, Rows
 from loki_py.model.labels import LabelSet
 from loki_py.model.stream_list import StreamList
 from loki_py.wire.label_cache import LabelCache
@@ -83,7 +84,7 @@ class References:
         self._peer_of = peer_of
         self._loop = asyncio.get_running_loop() if peer_of else None
         self._sharing, self._receiving = threading.RLock(), threading.RLock()
-        self._shared = WeakKeyDictionary[object, SharedMemory]()
+        self._shared = dict[int, SharedMemory]()  # by the id of our object
         self._received: dict[Address, object] = {}
         self._addresses: dict[int, Address] = {}  # by the id of a received object
         self._blocks = BlockStore(Path())  # only holds the mapped files
@@ -103,7 +104,8 @@ class References:
         """Free what its owner has dropped; return the generations of damaged files."""
         for address in [*self._received]:
             if not address.exists():
-                self._addresses.pop(id(self._received.pop(address)), None)
+                self._addresses.pop(id(self._received[address]), None)
+                del self._received[address]
         files = [*self._blocks.files.values()]
         for local in files:
             if local.is_damaged or not os.access(local.path, os.F_OK):
@@ -114,10 +116,11 @@ class References:
         if address := self._addresses.get(id(value)):
             return address
         with self._sharing:
-            if value not in self._shared:
+            if id(value) not in self._shared:
                 parcel = _ReferencePacker(self, lists, inline=value).pack(value)
-                self._shared[value] = SharedMemory(encode_parcel(parcel))
-            return self._shared[value].address
+                self._shared[id(value)] = SharedMemory(encode_parcel(parcel))
+                weakref.finalize(value, self._shared.pop, id(value)).atexit = False
+            return self._shared[id(value)].address
 
     # Parcels call the following methods.
 
@@ -202,10 +205,7 @@ class _ReferencePacker(Packer):
         if kind in {FileScan, PackSelection, RemoteFragment, SelectedStreams}:
             # The receiver of a pack's rows reads the footer itself.
             return _by_fields(value, streams=self._lists.of(value.streams), footer=None)
-        is_shared = isinstance(value, (BuiltOnce, SeriesTable, StreamList))
-        if (
-            is_shared or (kind is HeadSection and value.is_closed)
-        ) and value is not self._inline:
+        if value is not self._inline and _is_shared(value):
             address = self._references.address_of(value, self._lists)
             return References.object_at, (_Here, address)
         return (
@@ -219,14 +219,13 @@ def _by_fields(value: Any, **changes: object) -> Reduced:
     return type(value), tuple(given)
 
 
-def _reduce_head_fragment(fragment: HeadFragment) -> Reduced:
-    """Send only the wanted rows of an open section, since it will not be used again."""
-    if (section := fragment.section).is_closed:
-        return _by_fields(fragment)
-    times = {"start_ns": fragment.min_ns, "end_ns": fragment.max_ns + 1}
-    return _by_fields(
-        fragment, section=section.reduced(fragment.wanted.local_of_ref, **times)
-    )
+def _is_shared(value: object) -> bool:
+    """Return whether an object is large, and likely to be sent again."""
+    if type(value) is EntryBatch:  # a head merges only shorter ones
+        return head.size_of(value) >= head.LONG_BYTES
+    if type(value) is HeadSection:
+        return value.is_closed
+    return isinstance(value, (BuiltOnce, SeriesTable, StreamList))
 
 
 def _reduce_block_fragment(fragment: BlockFragment) -> Reduced:
@@ -250,7 +249,7 @@ def _runs_of(local: LocalFile, numbers: Rows | range) -> Runs:
 
 
 _REDUCERS: Mapping[type, Callable[[Any], Reduced]] = {
-    HeadFragment: _reduce_head_fragment,
+    HeadFragment: _by_fields,
     BlockFragment: _reduce_block_fragment,
     BlockStore: lambda _: (References.block_store, (_Here,)),
     LocalFile: lambda local: (

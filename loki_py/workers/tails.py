@@ -17,10 +17,10 @@ class FeedCalls:
     feed: EntryFeed
     _open: dict[int, Subscription] = field(default_factory=dict)
 
-    def open(self, number: int, tenant: str) -> None:
-        self._open[number] = self.feed.tail(tenant)
-
-    def follow(self, number: int, selectors: Sequence[Followed]) -> None:
+    def follow(self, number: int, tenant: str, selectors: Sequence[Followed]) -> None:
+        # Open it only now: a ring ends a subscription that has no selectors.
+        if number not in self._open:
+            self._open[number] = self.feed.tail(tenant)
         self._open[number].follow(selectors)
 
     async def begun(self, number: int) -> None:
@@ -50,17 +50,17 @@ class MainFeed:
         self._calls, self._numbers = calls, itertools.count()
 
     def tail(self, tenant: str) -> Subscription:
-        self._calls.open(number := next(self._numbers), tenant)
-        return _Subscription(self._calls, number)
+        return _Subscription(self._calls, next(self._numbers), tenant)
 
 
 @dataclass(frozen=True, slots=True)
 class _Subscription:
     calls: FeedCalls
     number: int
+    tenant: str
 
     def follow(self, selectors: Sequence[Followed]) -> None:
-        self.calls.follow(self.number, selectors)
+        self.calls.follow(self.number, self.tenant, selectors)
 
     async def begun(self) -> None:
         await self.calls.begun(self.number)

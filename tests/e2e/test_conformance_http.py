@@ -1,7 +1,8 @@
 """Replay the conformance corpora over HTTP, with the lines in packs.
 
 They are flushed, or merged by the compactor after a restart. The core tests repeat this
-with lines in memory. Each corpus is pushed as its own tenant.
+with lines in memory. Each corpus is pushed as its own tenant. Two workers read one
+corpus from block files, and the other from heads.
 
 tests/conformance/README.md describes the corpus; `replay.py` compares the responses.
 """
@@ -58,16 +59,18 @@ def push_corpus(url, tenant, then=lambda: None):
 
 @pytest.fixture(
     scope="module",
-    params=[pytest.param("flushed", marks=pytest.mark.nightly), "merged"],
+    params=[pytest.param("flushed", marks=pytest.mark.nightly), "merged", "workers"],
 )
 def url(request):
-    with Server(SETTINGS) as server:
+    has_workers = request.param == "workers"
+    with Server(SETTINGS | {"server.workers": str(2 * has_workers)}) as server:
         server.start()
         with Api(server.port, replay.TENANT) as api:
             is_merged = request.param == "merged"
             for tenant in CORPORA:
                 push_corpus(server.url, tenant, *[api.flush] * is_merged)
-            api.flush()
+                if not has_workers or tenant == replay.TENANT:
+                    api.flush()
         if is_merged:
             server.restart()
             merge(server)

@@ -20,6 +20,7 @@ BUSY = {
     "ingester.pack_target_size": "1MB",
     "ingester.flush_check_period": "200ms",
 }
+WORKERS = BUSY | {"server.workers": "2"}
 
 
 def everything(server, start_ns):
@@ -54,8 +55,14 @@ def test_store_killed_while_sealing_and_flushing_keeps_every_line():
     kill_rounds(BUSY, ROUNDS // 2, seed=2)
 
 
+def test_store_with_workers_keeps_every_line_when_it_is_killed():
+    kill_rounds(WORKERS, ROUNDS // 2, seed=3)
+
+
 @pytest.mark.nightly
-@pytest.mark.parametrize("settings", [{}, BUSY], ids=["log", "busy"])
+@pytest.mark.parametrize(
+    "settings", [{}, BUSY, WORKERS], ids=["log", "busy", "workers"]
+)
 def test_a_hundred_kills_lose_nothing(settings):
     kill_rounds(settings, ROUNDS_NIGHTLY // 2, seed=time.time_ns())
 

@@ -63,9 +63,15 @@ def calls_of(nodes, method):
 
 
 @pytest.mark.parametrize(
-    "seed", [1, *(pytest.param(n, marks=pytest.mark.nightly) for n in range(2, 8))]
+    ("seed", "workers"),
+    [
+        (1, 0),
+        (2, 2),
+        *(pytest.param(n, n % 3, marks=pytest.mark.nightly) for n in range(3, 8)),
+    ],
 )
-def test_every_route_in_heads_blocks_packs_and_replicas(tmp_path, seed):
+def test_every_route_in_heads_blocks_packs_and_replicas(tmp_path, seed, workers):
+    pooled = {"server.workers": str(workers)}
     scenario, chunks = Scenario(seed), tmp_path / "chunks"
     shared = {"common.storage.filesystem.chunks_directory": str(chunks)}
 
@@ -83,7 +89,7 @@ def test_every_route_in_heads_blocks_packs_and_replicas(tmp_path, seed):
 
     with Server(with_flight(SETTINGS)) as visible:
         visible.launch()
-        with Server(with_flight(SECURED | shared)) as one:
+        with Server(with_flight(SECURED | shared | pooled)) as one:
             one.start()
             visible.wait_ready()
             push(one, padding=800)
@@ -104,8 +110,11 @@ def test_every_route_in_heads_blocks_packs_and_replicas(tmp_path, seed):
             one.stop()
 
         with Cluster(tmp_path, **SECURED) as cluster:
-            members = [cluster.spawn(f"m{n}", **with_flight({})) for n in range(3)]
-            querier = cluster.spawn("querier", target="querier", **with_flight({}))
+            members = [
+                cluster.spawn(f"m{n}", **with_flight(own))
+                for n, own in enumerate((pooled, {}, {}))
+            ]
+            querier = cluster.spawn("querier", target="querier", **with_flight(pooled))
             for node in (*members, querier):
                 node.wait_ready()
             push(members[0], padding=800)

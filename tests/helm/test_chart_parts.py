@@ -40,6 +40,15 @@ def test_one_etcd_member_needs_no_volume():
     assert "logs-loki-py-etcd" in str(rendered({"etcd": etcd}))
 
 
+@pytest.mark.parametrize("workers", [0, 3, "auto"])
+def test_workers_become_an_argument_of_the_pod(workers):
+    found = re.findall(
+        r"server\.workers=(\w+)", str(rendered({"singleBinary": {"workers": workers}}))
+    )
+
+    assert found == ([str(workers)] if workers else [])
+
+
 def etcd_probe_statuses(member):
     """Return the HTTP statuses of the probes whose failure restarts a member."""
     item = named("scalable", "StatefulSet", "logs-loki-py-etcd")

@@ -124,6 +124,10 @@ DEFECTS: dict[str, dict[str, object]] = {
     "no-late-lines": {"scan.versions.Version.changed_from_ns": lambda *_: END_NS},
     # Of two replicas that differ, the one with fewer entries is taken to lag.
     "lag-by-count": {"cluster.replicas.assignment.without_lagging": _longest_only},
+    "stale-worker-index": {"app.worker.WiredWorker.index_changed": lambda *_: None},
+    "stale-worker-deletes": {
+        "app.worker.WiredWorker.deletions_changed": lambda *_: None
+    },
     "unchecked-store": {"storage.identity.CheckedStore._difference": lambda *_: ""},
     # An ingester trusts etcd, even if that was emptied or the disk was used alone.
     "no-disk-history": {"ingester.history_files.HistoryFiles.read": lambda _: None},

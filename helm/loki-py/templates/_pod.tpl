@@ -133,6 +133,9 @@ volumeMounts:
 {{- /* Not in the ConfigMap: pods of an earlier release would reject the key. */}}
 - --set=ingester.stateful_set.name={{ include "loki-py.statefulSetName" . }}
 {{- end }}
+{{- with .values.workers }}
+- --set=server.workers={{ . }}
+{{- end }}
 {{- with .values.extraArgs }}
 {{ toYaml . }}
 {{- end }}
