@@ -267,7 +267,10 @@ class _ListOfObjects(StreamList):
         column = self._coded.get(name)
         if column is None:
             if self._is_searched and name.isidentifier():
-                column = _from_texts(self._streams, name)
+                texts = pl.Series(
+                    [each.text for each in self._streams], dtype=pl.String
+                )
+                column = _from_texts(self._streams, texts, name)
             elif name in self.names:
                 column = _from_dicts(self._streams, name)
             else:  # a frequent case: parsers look up each field name as a stream label
@@ -275,6 +278,39 @@ class _ListOfObjects(StreamList):
             # Two threads may race here, harmlessly: their columns are equal.
             self._coded[name] = column
         return column
+
+
+class ListOfTexts(StreamList):
+    """A `StreamList` of canonical texts; most queries need no object for each."""
+
+    def __init__(self, texts: "pa.LargeStringArray") -> None:
+        self._texts = texts
+        self._coded: dict[str, LabelColumn] = {}
+
+    def __len__(self) -> int:
+        return len(self._texts)
+
+    @cached_property
+    def _objects(self) -> StreamList:
+        return StreamList.of(self[:])
+
+    @property
+    def names(self) -> Collection[str]:
+        return self._objects.names
+
+    @property
+    def fingerprints(self) -> Fingerprints:
+        return self._objects.fingerprints
+
+    def texts_at(self, positions: Positions) -> "pa.LargeStringArray":
+        return self._texts.take(positions)
+
+    def coded(self, name: str) -> LabelColumn:
+        if not name.isidentifier():
+            return self._objects.coded(name)
+        if name not in self._coded:
+            self._coded[name] = _from_texts(self, pl.Series(self._texts), name)
+        return self._coded[name]
 
 
 def _from_dicts(streams: Sequence[LabelSet], name: str) -> LabelColumn:
@@ -285,13 +321,14 @@ def _from_dicts(streams: Sequence[LabelSet], name: str) -> LabelColumn:
     return LabelColumn(codes, pa.array(distinct, pa.large_string()))
 
 
-def _from_texts(streams: Sequence[LabelSet], name: str) -> LabelColumn:
-    texts = pl.Series([labels.text for labels in streams], dtype=pl.String)
+def _from_texts(
+    streams: Sequence[LabelSet], texts: pl.Series, name: str
+) -> LabelColumn:
     # Quotes in values are escaped, so this matches a name and not part of a value.
     values = texts.str.extract(rf'(?:^\{{|", ){name}="([^"\\]*)"')
     escaped = texts.str.contains("\\", literal=True).arg_true()
     if len(escaped):
-        rare = [streams[i].as_dict.get(name) for i in escaped.to_list()]
+        rare = [s.as_dict.get(name) for s in labels_at(streams, escaped.to_numpy())]
         values = values.scatter(escaped, pl.Series(rare, dtype=pl.String))
     encoded = pc.dictionary_encode(
         values.to_arrow(compat_level=pl.CompatLevel.oldest())

@@ -21,7 +21,7 @@ from loki_py.model.arrow_batch import ArrowBatch, BatchShape
 from loki_py.model.batch import EntryBatch, numbers_of
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
-from loki_py.model.stream_list import StreamList
+from loki_py.model.stream_list import ListOfTexts, StreamList
 
 ALIGNMENT = 16
 
@@ -59,7 +59,7 @@ class Packer(pickle.Pickler):
             # The constructors of errors differ, so none is called.
             return _error_of, (type(value), value.args), vars(value)
         if isinstance(value, StreamList):
-            return _stream_list_of, (value.texts_at(np.arange(len(value))),)
+            return ListOfTexts, (value.texts_at(np.arange(len(value))),)
         return NotImplemented
 
 
@@ -89,10 +89,6 @@ def decode_parcel(data: memoryview) -> Parcel:
 
 def _error_of(kind: type[LokiError], args: tuple[object, ...]) -> LokiError:
     return kind.__new__(kind, *args)
-
-
-def _stream_list_of(texts: "pa.LargeStringArray") -> StreamList:
-    return StreamList.of([*map(LabelSet.of_text, texts.to_pylist())])
 
 
 def _reduce_batch(batch: EntryBatch) -> Reduced:

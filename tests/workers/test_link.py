@@ -10,6 +10,8 @@ from fakes.entry_batches import batch_of, rows_of
 
 from loki_py.cluster.protocols import InstanceLost
 from loki_py.errors import IngestionRateExceeded, Unavailable
+from loki_py.model.labels import LabelSet
+from loki_py.model.stream_list import StreamList
 from loki_py.workers.link import READ_BYTES, Link, LinkLost
 from loki_py.workers.parcels import Packer, encode_parcel
 
@@ -68,6 +70,17 @@ async def test_slice_of_a_batch_is_sent_without_the_other_rows(ends):
 
     assert rows_of(await ends[0].echo(part)) == rows_of(part)
     assert sum(map(len, encode_parcel(Packer().pack(part)))) < 2_000
+
+
+async def test_list_of_streams_keeps_its_columns(ends):
+    labels = {"a": "x"}, {"a": 'q", b="no', "c_d": "y"}, {"b": "ü"}
+    sent = StreamList.of([*map(LabelSet.of, labels)])
+
+    found = await ends[0].echo(sent)
+
+    assert ([*found], [*found.fingerprints]) == ([*sent], [*sent.fingerprints])
+    for name in (None, "a", "b", "c.d", "absent"):
+        assert found.listed(name) == sent.listed(name)
 
 
 @pytest.mark.parametrize(
