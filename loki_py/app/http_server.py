@@ -5,6 +5,7 @@ import contextlib
 import functools
 import signal
 import socket
+from collections.abc import Awaitable, Callable
 from typing import Any
 
 import uvicorn
@@ -18,12 +19,14 @@ from loki_py.app.websockets import (
     WebSocketProtocol,
 )
 from loki_py.base.runtime.lifecycle import Lifecycle
+from loki_py.base.runtime.tasks import end_task
 from loki_py.base.system.listening import bound_socket
 from loki_py.config.certificates import ServerCertificates
 from loki_py.config.schema import Config
 from loki_py.config.units import NS_PER_S
 
 BACKLOG = 2_048
+SIGNAL_CHECK_S = 0.1
 
 
 class QuietServer(uvicorn.Server):
@@ -36,7 +39,13 @@ class QuietServer(uvicorn.Server):
 
 
 class HttpServer(uvicorn.Server):
-    """A server that marks the process as draining as soon as a stop signal arrives."""
+    """A server that marks the process as draining as soon as a stop signal arrives.
+
+    Attributes:
+        drain: waits for the requests of workers, until a second signal at most.
+    """
+
+    drain: Callable[[], Awaitable[None]] | None = None
 
     def __init__(self, settings: uvicorn.Config, lifecycle: Lifecycle) -> None:
         super().__init__(settings)
@@ -53,6 +62,14 @@ class HttpServer(uvicorn.Server):
         finally:
             for number in (signal.SIGTERM, signal.SIGINT):
                 loop.remove_signal_handler(number)
+
+    async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
+        if self.drain is not None:
+            draining = asyncio.ensure_future(self.drain())
+            while not (draining.done() or self.force_exit):
+                await asyncio.wait([draining], timeout=SIGNAL_CHECK_S)
+            await end_task(draining)
+        await super().shutdown(sockets)
 
     def _on_stop_signal(self) -> None:
         if self.should_exit:

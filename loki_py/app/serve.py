@@ -171,18 +171,22 @@ async def _serve_on(
 
 async def _accept(listening: socket.socket, server: HttpServer, wired: Wired) -> None:
     """Serve connections until a stop begins, or have the workers serve them."""
-    if wired.workers is None:
+    if (workers := wired.workers) is None:
         await server.serve(sockets=[listening])
         return
     from loki_py.app.worker_sockets import distribute  # noqa: PLC0415  # quick start
 
-    run = functools.partial(distribute, listening, wired.workers)
+    run = functools.partial(distribute, listening, workers)
     accepting = supervise(run, "connections", is_essential=True)
-    try:
-        await server.serve(sockets=[])  # for its handling of signals
-    finally:
+
+    async def drain() -> None:
+        wired.lifecycle.draining = True
         await end_task(accepting)
         listening.close()
+        await workers.drain()
+
+    server.drain = drain
+    await server.serve(sockets=[])  # for its handling of signals
 
 
 def _web_ui_url(config: Config) -> str:

@@ -108,8 +108,7 @@ class Wired:
             on_stop: called after the decision whether to flush, before services stop.
         """
         if self.workers is not None:
-            self.lifecycle.draining = True
-            await self.workers.drain()
+            await self.workers.stop()
         if self.ingesters.cluster is not None:
             await self.ingesters.cluster.prepare_stop()
         on_stop()

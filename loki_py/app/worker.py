@@ -85,6 +85,7 @@ class WiredWorker:
         self._ingesters = ingesters = self._ingesters_of(base)
         self._reads = reads = ReadPath(base, ingesters, deletion_of(base, None))
         patterns = Patterns(base) if base.config.pattern_ingester.enabled else None
+        self._panels = _panel_calls_of(ingesters, reads)
         router = PanelRouter(setup.number, self._peers)
         querier = querier_component(base, ingesters, reads, patterns, router.forward)
         supervisor = Supervisor(base.registry, lambda _: self.stop())
@@ -114,21 +115,16 @@ class WiredWorker:
         self._tasks.add(supervise(self._sweep_forever, "sweep", is_essential=True))
         folder = Path(base.config.common.path_prefix) / "flush"
         flusher = Flusher(base.store.store, base.instance_id, folder)
-        main.serve(PackCalls, PackCalls(main, self._references, flusher))
+        self.packs = PackCalls(main, self._references, flusher)
+        main.serve(PackCalls, self.packs)
         calls: WorkerCalls = self
         main.serve(WorkerCalls, calls)
         self._serve_scans(main)
 
     def link_to(self, number: int) -> Link:
         """Return a link for another worker, which the caller connects."""
-        link, ingesters, reads = Link(), self._ingesters, self._reads
-        querier = reads.new_querier(
-            reads.limits, results=reads.results, shards=ingesters.shards
-        )
-        partial_querier = querier.reading(ingesters.partial_source or ingesters.source)
-        link.serve(
-            PanelCalls, PanelCalls({"complete": querier, "partial": partial_querier})
-        )
+        link = Link()
+        link.serve(PanelCalls, self._panels)
         self._serve_scans(link)
         self._tasks.start(self._use(number, link))
         return link
@@ -205,7 +201,7 @@ def _base_of(setup: Setup, main: Link, environment: Environment) -> Base:
     config, registry = setup.config, new_registry(setup.version)
 
     def check_in_main() -> bool:
-        return main.submit(main.proxy(ReadCalls).uses_former_store()).result()
+        return main.submit(main.proxy(ReadCalls).check_store()).result()
 
     return Base(
         config=config,
@@ -224,6 +220,14 @@ def _base_of(setup: Setup, main: Link, environment: Environment) -> Base:
         quotas=QuotaTable(setup.quotas).quotas_of(setup.number),
         main=main,
     )
+
+
+def _panel_calls_of(ingesters: Ingesters, reads: ReadPath) -> PanelCalls:
+    querier = reads.new_querier(
+        reads.limits, results=reads.results, shards=ingesters.shards
+    )
+    allowing_partial = querier.reading(ingesters.partial_source or ingesters.source)
+    return PanelCalls({"complete": querier, "partial": allowing_partial})
 
 
 def _front_of(

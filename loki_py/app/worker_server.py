@@ -3,6 +3,7 @@
 On SIGTERM, or when the main process says so, it finishes its requests and exits.
 """
 
+import asyncio
 import os
 import signal
 import socket
@@ -24,17 +25,20 @@ from loki_py.workers.pool import NewWorker, Setup
 def serve(link_descriptor: int, inbox_descriptor: int) -> None:
     async def run() -> None:
         main = Link()
-        main.serve(NewWorker, _Server(main, socket.socket(fileno=inbox_descriptor)))
+        server = _Server(main, socket.socket(fileno=inbox_descriptor))
+        main.serve(NewWorker, server)
         # With a copy of the descriptor, the link ends only when the process does.
         await connect(main, socket.socket(fileno=os.dup(link_descriptor)))
         await main.closed.wait()
-        os._exit(0)  # threads may be waiting for the main process
+        os._exit(server.status)  # threads may be waiting for the main process
 
     event_loop().run(run())
 
 
 class _Server:
-    """A `pool.NewWorker`."""
+    """A `pool.NewWorker`; `status` is that of its exit."""
+
+    status = 1
 
     def __init__(self, main: Link, inbox: socket.socket) -> None:
         self._main, self._inbox, self._tasks = main, inbox, Tasks()
@@ -59,10 +63,16 @@ class _Server:
         self._main.loop.add_reader(self._inbox, self._read_inbox)
 
     async def _serve(self) -> None:
-        http = self._tasks.start(self._http.serve(sockets=[]))
-        http.add_done_callback(lambda _: self._main.close())
-        await self._wired.retire()
-        self._http.should_exit = True
+        try:
+            http = asyncio.create_task(self._http.serve(sockets=[]))
+            http.add_done_callback(lambda _: self._wired.stop())
+            await self._wired.retire()
+            self._http.should_exit = True
+            await http
+            await self._wired.packs.finish()
+            self.status = 0
+        finally:
+            self._main.close()
 
     def _read_inbox(self) -> None:
         for sender, connection in received(self._inbox):

@@ -75,7 +75,7 @@ class ChildProcess:
         while (status := self.process.poll()) is None:  # noqa: ASYNC110  # has no event
             await asyncio.sleep(POLL_S)
         if status >= 0:
-            return f"exit status {status}"
+            return f"exit status {status}" if status else ""
         return f"signal {-status} ({signal.strsignal(-status)})"
 
 

@@ -112,7 +112,8 @@ def _read_calls_of(base: Base, pool: WorkerPool, ingesters: Ingesters) -> ReadCa
         },
         on_lost=ingesters.on_lost,
         on_damaged=own.note_damaged if own else lambda _: False,
-        check_store=base.store.check,
+        store_check=base.store.check,
         references=pool.references,
+        executor=ingesters.executor,
         peers=WeakValueDictionary(),
     )

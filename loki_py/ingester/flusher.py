@@ -202,7 +202,7 @@ class _BlockMerge:
 
     def __init__(self, job: PackJob) -> None:
         tenant, files = job.tenant, job.files
-        self.tenant = tenant
+        self.tenant, self.parts_count = tenant, job.parts_count
         self.damage: dict[int, str] = {}
         self.is_disk_full = False
         self.position = self.duplicates = 0
@@ -444,7 +444,7 @@ class Flusher:
 
     def _on_disk(self, path: Path, merge: _BlockMerge) -> PackSummary | None:
         """Write the next pack to a file; rewind and return None if the disk is full."""
-        free_bytes = self._free_bytes(self._folder)
+        free_bytes = self._free_bytes(self._folder) // merge.parts_count
         if merge.is_disk_full or free_bytes < FREE_BYTES_MIN:
             return None
         position, duplicates = merge.position, merge.duplicates

@@ -20,7 +20,6 @@ import struct
 from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
-from functools import partial
 from typing import Any, TypeAlias, TypeVar, cast
 
 import numpy as np
@@ -34,8 +33,8 @@ T = TypeVar("T")
 READ_BYTES = 64 << 10
 """The size of a read. The rest of a longer message is read directly into its place."""
 
-UNSENT_MAX = 1_000_000
-"""The link is closed if this many messages in a row have found the socket full."""
+UNSENT_BYTES_MAX = 256 << 20
+"""The link is closed if notifications of this size wait. Calls have callers' limits."""
 
 _SIZE = struct.Struct("<Q")
 _NOTIFY, _CALL, _ENTER, _CANCEL, _RESPOND = range(5)
@@ -66,7 +65,7 @@ class Link(asyncio.BufferedProtocol):
         self._numbers = itertools.count(1)
         self._waiting: dict[int, asyncio.Future[Any]] = {}
         self._running: dict[int, asyncio.Task[None]] = {}
-        self._unsent_count = 0
+        self._notified_bytes = 0
         self._read = memoryview(bytearray(READ_BYTES))
         self._part = self._size = memoryview(bytearray(_SIZE.size))
         self._filled_bytes = 0
@@ -126,11 +125,13 @@ class Link(asyncio.BufferedProtocol):
         if (transport := self._transport) is None or transport.is_closing():
             return
         pieces = encode_parcel(Packer().pack((kind, number, value)))
-        is_full = transport.get_write_buffer_size() > 0
-        transport.writelines([_SIZE.pack(sum(map(len, pieces))), *pieces])
-        self._unsent_count = self._unsent_count + 1 if is_full else 0
-        if self._unsent_count > UNSENT_MAX:
-            transport.abort()
+        size_bytes = sum(map(len, pieces))
+        transport.writelines([_SIZE.pack(size_bytes), *pieces])
+        if kind == _NOTIFY:
+            unsent_bytes = transport.get_write_buffer_size()
+            self._notified_bytes = min(self._notified_bytes + size_bytes, unsent_bytes)
+            if self._notified_bytes > UNSENT_BYTES_MAX:
+                transport.abort()
 
     async def call(self, kind: int, request: _Request) -> tuple[int, Any]:
         """Send a request; return its number and the response."""
@@ -166,7 +167,7 @@ class Link(asyncio.BufferedProtocol):
                 task.cancel()
         elif kind != _NOTIFY:
             task = self.loop.create_task(self._respond(kind, number, value))
-            task.add_done_callback(partial(self._running.pop, number))
+            task.add_done_callback(lambda _: self._running.pop(number))
             self._running[number] = task
         elif value[0] in self._objects:
             with isolated("worker-call"):
@@ -185,12 +186,13 @@ class Link(asyncio.BufferedProtocol):
                 return
             async with self._invoke(request) as value:
                 self.send(_RESPOND, number, value)
+                del value  # it may be large
                 await self.loop.create_future()  # until the caller cancels
         except (LokiError, OSError) as error:
             self.send(_RESPOND, number, error)
         except BaseException as error:  # such as a panic in a Rust library
-            task = self._running.get(number)
-            if task is None or task.cancelling() or isinstance(error, GeneratorExit):
+            # A variable for the task would be in a reference cycle with its error.
+            if isinstance(error, GeneratorExit) or self._running[number].cancelling():
                 raise
             report_failure("worker-call", error, method=request[1])
             self.send(_RESPOND, number, Unavailable("internal error; see the log"))

@@ -11,11 +11,15 @@ from prometheus_client import CollectorRegistry, Metric
 from prometheus_client.registry import Collector
 
 ADDED_GAUGES = frozenset({
+    "loki_cache_breaker_open",
     "loki_inflight_requests",
     "loki_querier_tail_active",
     "loki_py_result_cache_bytes",
     "process_resident_memory_bytes",
 })  # fmt: skip
+
+COUNTING_GAUGES = frozenset({"loki_cache_fetched_keys", "loki_cache_hits"})
+"""Counters that are gauges only to have Loki's names."""
 
 RETAINED_MAX = 100_000
 """With more series of one metric from ended workers, their counts are forgotten."""
@@ -34,7 +38,8 @@ def samples_of(registry: CollectorRegistry) -> Samples:
             if series[0] != f"{metric.name}_created"
         }
         for metric in registry.collect()
-        if metric.type in {"counter", "histogram"} or metric.name in ADDED_GAUGES
+        if metric.type in {"counter", "histogram"}
+        or metric.name in ADDED_GAUGES | COUNTING_GAUGES
     }
 
 

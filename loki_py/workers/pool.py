@@ -39,12 +39,15 @@ from loki_py.workers.scans import ScanDelegates
 TICK_S = 1.0
 """How often a worker is sent the changes of the mirror, even if there are none."""
 
-SLOW_TICKS, SILENT_TICKS_MAX, START_TICKS_MAX = 2, 30, 300
-"""A worker that is silent for this long gets no connections; is killed; is killed at
-its start. Ticks are counted, because the clock also runs while a machine is frozen."""
+SLOW_TICKS = 2
+"""A worker that has not responded for this long gets no connections."""
+
+SILENT_TICKS_MAX, START_TICKS_MAX = 30, 300
+"""A worker is killed if a response, or its start, takes this long. Ticks are counted,
+because the clock also runs while a machine is frozen."""
 
 FAILED_STARTS_MAX = 3
-"""The store ends if a worker fails to start this often in a row, and no other runs."""
+"""After this many in a row the store ends, unless it is serving with others."""
 
 RESTART_S_MAX = 30.0
 METRICS_S_MAX = 2.0
@@ -102,7 +105,7 @@ class Child(Protocol):
         """Give it and another child a link to each other."""
 
     async def end(self) -> str:
-        """Kill it if it still runs; return how it has ended."""
+        """Kill it if it still runs; return how it has ended, or "" if cleanly."""
 
 
 @dataclass(eq=False)
@@ -110,6 +113,7 @@ class Worker:
     """A process, from its start to its end.
 
     Attributes:
+        links: to all workers that take new work, by their number.
         mirrored: the values that it has been sent.
         samples: its metrics at the last scrape.
         silent_ticks: how long we have been waiting for it.
@@ -119,14 +123,14 @@ class Worker:
     link: Link
     child: Child
     calls: WorkerCalls
+    links: dict[int, Link]
     mirrored: Mapping[str, object]
     samples: Samples = field(default_factory=dict)
-    is_retired: bool = False
     silent_ticks: int = 0
 
     async def retire(self) -> None:
-        """Is called by the worker; it gets no more connections after that."""
-        self.is_retired = True
+        """Is called by the worker; it gets no more connections or work after that."""
+        self.links.pop(self.number, None)
 
 
 class WorkerPool:
@@ -178,15 +182,15 @@ class WorkerPool:
             self._tasks[number] = supervise(keep, "worker", is_essential=True)
 
     async def drain(self) -> None:
-        """Let all workers finish their requests, once `is_stopping`."""
+        """Let all workers finish their requests and exit, once `is_stopping`."""
         for worker in self._started.values():
             worker.calls.stop()
         if tasks := [self._tasks[number] for number in self._started]:
             seconds = self._setup.config.server.shutdown_ns_max / NS_PER_S + EXIT_S_MAX
             await asyncio.wait(tasks, timeout=seconds)
-        await self.stop()
 
     async def stop(self) -> None:
+        """Kill the workers that still run."""
         while self._tasks:
             await end_task(self._tasks.popitem()[1])
 
@@ -202,7 +206,7 @@ class WorkerPool:
 
     def next_child(self) -> Child | None:
         """Return the process whose turn it is to get a connection, if one runs."""
-        able = [each for each in self._started.values() if not each.is_retired]
+        able = [self._started[number] for number in self._links]
         able = [each for each in able if each.silent_ticks < SLOW_TICKS] or able
         return able[next(self._turns) % len(able)].child if able else None
 
@@ -251,6 +255,8 @@ class WorkerPool:
             if self.is_stopping():
                 return
             self._ends.inc()
+            if has_started and not reason:  # it was sent SIGTERM
+                continue
             _log.error(
                 "a worker has ended, and is replaced", worker=number, reason=reason
             )
@@ -269,7 +275,12 @@ class WorkerPool:
         link, reason = Link(), ""
         child = await self._spawn(link)
         worker = Worker(
-            number, link, child, link.proxy(WorkerCalls), self._mirror.values()
+            number,
+            link,
+            child,
+            link.proxy(WorkerCalls),
+            self._links,
+            self._mirror.values(),
         )
         link.serve(Worker, worker)
         try:

@@ -8,13 +8,13 @@ cluster pass through the main process, which has the connections.
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Literal, TypeAlias, cast
 from weakref import WeakValueDictionary
 
 from loki_py.base.runtime.checkpoints import current_job
-from loki_py.base.runtime.scheduler import Job
+from loki_py.base.runtime.scheduler import FairSemaphore, Job
 from loki_py.cluster.protocols import (
     EntrySource,
     InstanceLost,
@@ -33,6 +33,9 @@ from loki_py.workers.references import FileUnreadable, References
 SELECTS_MAX = 5
 """How often a scan is selected, if a file is deleted before the worker opens it."""
 
+SELECTING_MAX, SELECTING_EACH_MAX = 64, 4
+"""How many selections may be on their way to a worker, and how many of one tenant."""
+
 View: TypeAlias = Literal["complete", "partial", "backlog"]
 """How a ring is read; see `ReplicatedSource.allowing_partial` and `waiting_for_all`."""
 
@@ -43,7 +46,7 @@ class ReadCalls:
 
     Attributes:
         on_damaged: see `Ingester.note_damaged`.
-        check_store: see `WiredStore.check`.
+        store_check: see `WiredStore.check`.
         peers: the clients of the members that workers have been told of.
     """
 
@@ -51,8 +54,9 @@ class ReadCalls:
     pattern_sources: Mapping[View, PatternSources]
     on_lost: Callable[[str], None] | None
     on_damaged: Callable[[int], bool]
-    check_store: Callable[[], bool]
+    store_check: Callable[[], bool]
     references: References
+    executor: QueryExecutor
     peers: WeakValueDictionary[str, Peer]
 
     @asynccontextmanager
@@ -65,7 +69,11 @@ class ReadCalls:
                 self.peers[each.selection.peer.instance_id] = each.selection.peer
         sent = replace(found, streams=(), range_digests=None, arrivals=no_arrivals)
         pack = partial(self.references.pack, sent)
-        yield await asyncio.to_thread(pack) if found.fragments else pack()
+        yield (
+            await self.executor.call(pack, tenant=tenant, is_urgent=True)
+            if found.fragments
+            else pack()
+        )
 
     async def listed(self, view: View, method: str, *args: Any, **options: Any) -> Any:
         """Call `series`, `labels` or `patterns`."""
@@ -79,8 +87,8 @@ class ReadCalls:
             raise InstanceLost(instance_id, "it has left the ring")
         return await peer.fetch(method, request, payload)
 
-    async def uses_former_store(self) -> bool:
-        return await asyncio.to_thread(self.check_store)
+    async def check_store(self) -> bool:
+        return await asyncio.to_thread(self.store_check)
 
     async def note_damaged(self, generation: int) -> bool:
         return self.on_damaged(generation)
@@ -112,6 +120,11 @@ class MainSource:
     references: References
     executor: QueryExecutor
     view: View
+    _slots: FairSemaphore = field(
+        default_factory=partial(
+            FairSemaphore, SELECTING_MAX, each_max=SELECTING_EACH_MAX
+        )
+    )
 
     async def select(self, tenant: str, scan: Scan) -> Selection:
         # Compiled filters cannot be sent, and a selection needs only the strings.
@@ -119,7 +132,8 @@ class MainSource:
         scan = replace(scan, prefilter=strings, fields=None)
         for _ in range(SELECTS_MAX):
             try:
-                return await self._selection(tenant, scan)
+                async with self._slots.slot(tenant):
+                    return await self._selection(tenant, scan)
             except FileUnreadable as error:
                 if await self.calls.note_damaged(error.generation):
                     raise
@@ -131,7 +145,8 @@ class MainSource:
         job = current_job.get()
         assert isinstance(job, Job)
         pinned = cast("RemoteContext", self.calls.selection(self.view, tenant, scan))
-        unpack = partial(self.references.unpack, await pinned.enter())
+        # Copy the buffers, or each would keep the whole message in memory.
+        unpack = partial(self.references.unpack, [*map(bytes, await pinned.enter())])
         job.on_end.append(pinned.leave)
         if job.is_over:  # another part of the query has failed
             pinned.leave()

@@ -46,6 +46,9 @@ from loki_py.workers.parcels import (
     encode_parcel,
 )
 
+SHARED_BYTES_MIN = 128 << 10
+"""A smaller open section is copied, so that small tenants need no descriptors."""
+
 
 class FileUnreadable(DataUnreadable):
     """A block file cannot be opened: it is damaged, or was deleted meanwhile."""
@@ -88,7 +91,7 @@ class References:
         self._received: dict[Address, object] = {}
         self._addresses: dict[int, Address] = {}  # by the id of a received object
         self._blocks = BlockStore(Path())  # only holds the mapped files
-        self._labels = LabelCache()
+        self._labels, self._decoding = LabelCache(), threading.Lock()
 
     def pack(self, value: object, lists: "SentLists | None" = None) -> Parcel:
         """Raises: OSError if there is no shared memory."""
@@ -150,7 +153,7 @@ class References:
         return self._blocks.files.setdefault(generation, local)
 
     def label_sets_of(self, texts: bytes) -> Sequence[LabelSet]:
-        with self._receiving:
+        with self._decoding:
             return tuple(decode_labels(memoryview(texts), self._labels))
 
     def session_of(
@@ -202,15 +205,16 @@ class _ReferencePacker(Packer):
     def reducer_override(self, value: Any) -> Any:
         if reduce := _REDUCERS.get(kind := type(value)):
             return reduce(value)
-        if kind in {FileScan, PackSelection, RemoteFragment, SelectedStreams}:
-            # The receiver of a pack's rows reads the footer itself.
+        if kind is PackSelection:  # the receiver reads the footer itself
             return _by_fields(value, streams=self._lists.of(value.streams), footer=None)
+        if kind in {FileScan, RemoteFragment, SelectedStreams}:
+            return _by_fields(value, streams=self._lists.of(value.streams))
         if value is not self._inline and _is_shared(value):
             address = self._references.address_of(value, self._lists)
             return References.object_at, (_Here, address)
-        return (
-            NotImplemented if kind is SeriesSubset else super().reducer_override(value)
-        )
+        if kind is SeriesSubset:  # it refers to its shared table, and needs no texts
+            return NotImplemented
+        return super().reducer_override(value)
 
 
 def _by_fields(value: Any, **changes: object) -> Reduced:
@@ -224,7 +228,9 @@ def _is_shared(value: object) -> bool:
     if type(value) is EntryBatch:  # a head merges only shorter ones
         return head.size_of(value) >= head.LONG_BYTES
     if type(value) is HeadSection:
-        return value.is_closed
+        return (
+            value.is_closed or sum(map(head.size_of, value.batches)) >= SHARED_BYTES_MIN
+        )
     return isinstance(value, (BuiltOnce, SeriesTable, StreamList))
 
 

@@ -211,7 +211,10 @@ class ScanCalls:
 
 @dataclass(frozen=True, slots=True)
 class _Claims:
-    """The duplicate filters of a group's tasks, for the worker that evaluates them."""
+    """The duplicate filters of a group's tasks, for the worker that evaluates them.
+
+    Calls run outside any `Job`, and so on no query thread: those may all be waiting.
+    """
 
     tasks: Sequence[ScanTask]
 
@@ -236,10 +239,7 @@ class _Claims:
 
 @dataclass(frozen=True)
 class _CallersFilter(DuplicateFilter):
-    """Hashes a task's rows here, and claims them in the caller's filter.
-
-    The caller needs none of its query threads for that, so waiting cannot deadlock.
-    """
+    """Hashes a task's rows here, and claims them in the caller's filter."""
 
     link: Link
     claims: _Claims

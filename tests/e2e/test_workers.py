@@ -5,6 +5,7 @@ Consecutive connections go to different workers, and each helper here opens a ne
 
 import json
 import os
+import resource
 import signal
 import socket
 import ssl
@@ -264,6 +265,20 @@ def test_connection_that_a_killed_worker_had_not_taken_goes_to_another(server):
     assert [each.result() for each in pushes] == [204, 204]
 
 
+def test_flush_succeeds_although_a_worker_cannot_open_files(server):
+    pids, files = workers_of(server.pid), resource.RLIMIT_NOFILE
+    with Api(server.port, "few-files") as api:
+        api.push([({"app": "a"}, [(START_NS, "kept")])])
+        limits = resource.prlimit(pids[0], files)
+        for pid in pids:
+            resource.prlimit(pid, files, (3, limits[1]))
+        status = api.request("POST", "/flush").status
+        for pid in pids:
+            resource.prlimit(pid, files, limits)
+
+    assert (status, lines(server, "few-files")) == (204, ["kept"])
+
+
 def test_workers_have_no_address_and_are_killed_first_if_memory_is_short(server):
     for pid in workers_of(server.pid):
         own = {
@@ -277,25 +292,28 @@ def test_workers_have_no_address_and_are_killed_first_if_memory_is_short(server)
         assert Path(f"/proc/{pid}/oom_score_adj").read_text() == "1000\n"
 
 
-def test_stop_lets_every_worker_finish_its_requests():
+def test_stop_waits_for_the_requests_of_every_worker_until_a_second_signal():
     body = json.dumps(push_body([({"app": "a"}, [(START_NS, "late")])])).encode()
     head = f"POST {PUSH} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n"
     with Server(TWO | {"ingester.flush_on_shutdown": "true"}) as server:
         server.start()
         pids = workers_of(server.pid)
-        clients = [socket.create_connection(("127.0.0.1", server.port)) for _ in pids]
+        clients = [
+            socket.create_connection(("127.0.0.1", server.port)) for _ in range(3)
+        ]
         for each in clients:
             each.sendall(f"{head}Content-Type: application/json\r\n\r\n".encode())
-        until(lambda: metric(server, "loki_inflight_requests") == 3)  # with the scrape
+        until(lambda: metric(server, "loki_inflight_requests") == 4)  # with the scrape
 
         server.process.terminate()
         time.sleep(1.5)
 
-        for each in clients:
+        for each in clients[:2]:
             with each:
                 each.sendall(body)
                 assert each.recv(1_000).startswith(b"HTTP/1.1 204")
-        assert (server.wait(), any(map(is_alive, pids))) == (0, False)
+        with clients[2]:
+            assert (server.stop(), any(map(is_alive, pids))) == (0, False)
         assert any(server.data.glob("chunks/fake/packs/*/*"))
 
 

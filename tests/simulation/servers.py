@@ -326,6 +326,8 @@ class Server:
         with contextlib.suppress(LokiError, OSError):
             await end_task(starting)
         await self.drain(self._requests)
+        if wired.workers is not None:
+            await wired.workers.drain()
         is_clean = await wired.stop(self._start_deadline)
         self.has_stopped_cleanly = is_clean and has_started
         self._exit()

@@ -2,7 +2,9 @@
 
 import asyncio
 import socket
+import weakref
 from contextlib import asynccontextmanager
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -112,6 +114,19 @@ async def test_context_lasts_as_long_as_the_callers_block(ends):
         proxy.note(value)
 
     assert [await events.get() for _ in range(3)] == ["entered", 7, "left"]
+
+
+async def test_value_of_a_context_is_freed_once_it_is_sent(ends):
+    values = [np.arange(3)]
+    sent = weakref.ref(values[0])
+
+    @asynccontextmanager
+    async def held():
+        yield values.pop()
+
+    ends[2][1].serve(Served, SimpleNamespace(held=held))
+    async with ends[0].held() as found:
+        assert (found.tolist(), sent()) == ([0, 1, 2], None)
 
 
 async def test_cancelling_a_call_cancels_its_method(ends):

@@ -4,6 +4,7 @@ It is a file without a name, which others open through `/proc`. So only processe
 same user can reach it, and nothing is left after a crash.
 """
 
+import ctypes
 import errno
 import os
 import secrets
@@ -14,6 +15,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from loki_py.base.encoding.checksum import Buffer
+
+_MFD_CLOEXEC = 1
+_libc = ctypes.CDLL(None, use_errno=True)
 
 
 class Address(NamedTuple):
@@ -54,7 +58,9 @@ class SharedMemory:
 
     def __init__(self, content: Iterable[Buffer]) -> None:
         name = f"loki-py-{secrets.token_hex(8)}"
-        descriptor = os.memfd_create(name)
+        # Pythons that are built for old C libraries lack `os.memfd_create`.
+        if (descriptor := _libc.memfd_create(name.encode(), _MFD_CLOEXEC)) < 0:
+            raise OSError(number := ctypes.get_errno(), os.strerror(number), name)
         weakref.finalize(self, os.close, descriptor).atexit = False
         os.fchmod(descriptor, 0o600)
         self.address = Address(os.getpid(), descriptor, name)

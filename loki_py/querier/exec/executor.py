@@ -6,8 +6,8 @@ compute. No thread waits for its own kind, so a full pool cannot deadlock. Threa
 when they are needed.
 
 Work for other processes uses the same workers and fetchers, which therefore must never
-wait for another process. It has coordinators of its own, because those of our queries
-may all be waiting for the process that needs one.
+wait for the query threads of another process. It has coordinators of its own, because
+those of our queries may all be waiting for the process that needs one.
 """
 
 import asyncio
@@ -101,7 +101,7 @@ class QueryExecutor:
         return await asyncio.wrap_future(self._coordinators.of(tenant).submit(function))
 
     async def coordinate_served(self, tenant: str, function: Callable[[], T]) -> T:
-        """Like `coordinate`, for another process; the function waits for none."""
+        """Like `coordinate`, for another process; it may wait only for delegates."""
         return await asyncio.wrap_future(self._serving.of(tenant).submit(function))
 
     async def call(
