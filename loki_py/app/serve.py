@@ -216,8 +216,14 @@ async def _run(
     except (LokiError, OSError) as error:
         _log.error("cannot start", error=str(error))
         return 1
-    _log.info("ready", **page)
+
+    async def announce() -> None:
+        if wired.workers is not None:
+            await wired.workers.complete.wait()
+        _log.info("ready", **page)
+
     tasks = [
+        supervise(announce, "announcement", is_essential=False),
         supervise(
             functools.partial(warm_up, wired.app, wired.admin_app),
             "warm-up",

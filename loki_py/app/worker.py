@@ -115,8 +115,8 @@ class WiredWorker:
         self._tasks.add(supervise(self._sweep_forever, "sweep", is_essential=True))
         folder = Path(base.config.common.path_prefix) / "flush"
         flusher = Flusher(base.store.store, base.instance_id, folder)
-        self.packs = PackCalls(main, self._references, flusher)
-        main.serve(PackCalls, self.packs)
+        self._packs = PackCalls(main, self._references, flusher)
+        main.serve(PackCalls, self._packs)
         calls: WorkerCalls = self
         main.serve(WorkerCalls, calls)
         self._serve_scans(main)
@@ -133,6 +133,11 @@ class WiredWorker:
         """Wait for the stop, and then until we get no more connections."""
         await self.stopping.wait()
         await self._main.proxy(Worker).retire()
+
+    async def finish(self) -> None:
+        """After the last request, finish the packs of a flush and report the counts."""
+        await self._packs.finish()
+        await self._main.proxy(Worker).refresh_samples()
 
     async def update(self, changed: Mapping[str, object]) -> None:
         self.base.mirror.apply(changed)

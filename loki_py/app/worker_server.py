@@ -69,7 +69,7 @@ class _Server:
             await self._wired.retire()
             self._http.should_exit = True
             await http
-            await self._wired.packs.finish()
+            await self._wired.finish()
             self.status = 0
         finally:
             self._main.close()

@@ -1,5 +1,6 @@
 """How many workers a store has, and what that means for its other settings."""
 
+from loki_py.base.runtime.logs import logger_of
 from loki_py.base.system.linux import IS_LINUX
 from loki_py.base.system.resources import usable_cores
 from loki_py.config.schema import Config
@@ -13,6 +14,8 @@ PROCESS_BYTES = 768 << 20
 
 QUERIES_EACH = 2
 """By default, a tenant may run this many queries for each worker."""
+
+_log = logger_of("workers")
 
 
 def automatic_count(memory_bytes: int) -> int:
@@ -28,6 +31,8 @@ def with_workers_resolved(config: Config, memory_bytes: int) -> Config:
         return config
     if count == "auto":
         count = automatic_count(memory_bytes)
+        machine = {"cores": usable_cores(), "memory_bytes": memory_bytes}
+        _log.info("chose the number of workers", workers=count, **machine)
     elif not IS_LINUX:
         raise ConfigInvalid("server.workers: workers need Linux")
     if "concurrent_max" not in querier.model_fields_set:

@@ -174,8 +174,8 @@ class Kind(Enum):
     WORKER_ENDED = _Texts(
         "warning",
         "A worker has ended, and is replaced",
-        "See the log. SIGKILL usually means a lack of memory: add some, or lower "
-        "server.workers or querier.memory_ceiling.",
+        "See the log. If it ended by signal 9, memory is probably short: add some, or "
+        "lower server.workers or querier.memory_ceiling.",
     )
     CORES_UNUSED = _Texts(
         "warning",

@@ -132,6 +132,12 @@ class Worker:
         """Is called by the worker; it gets no more connections or work after that."""
         self.links.pop(self.number, None)
 
+    async def refresh_samples(self) -> None:
+        """Keep the former ones if it is slow. It calls this too, before it exits."""
+        with suppress(LinkLost, TimeoutError):
+            async with asyncio.timeout(METRICS_S_MAX):
+                self.samples = await self.calls.samples()
+
 
 class WorkerPool:
     """A service.
@@ -142,6 +148,7 @@ class WorkerPool:
     Attributes:
         serving: serves the objects of the main process on a link, during a block.
         is_stopping: if so, no worker is replaced; systemd signals all at once.
+        complete: set once all workers have run at the same time.
         scans, packs: give work of the main process to the workers.
     """
 
@@ -167,7 +174,7 @@ class WorkerPool:
         self._turns = itertools.count()
         self._retained: Samples = {}
         self._last_end = 0.0, ""
-        self._was_complete = False
+        self.complete = asyncio.Event()
         self.is_stopping: Callable[[], bool] = lambda: False
         new = Metrics(registry, "loki_py_")
         running = new.gauge("workers", "Worker processes that serve requests.")
@@ -195,7 +202,7 @@ class WorkerPool:
             await end_task(self._tasks.popitem()[1])
 
     def reason_not_ready(self) -> str | None:
-        if self._was_complete:
+        if self.complete.is_set():
             return None
         return f"{len(self._started)} of {self._count} workers have started"
 
@@ -230,13 +237,7 @@ class WorkerPool:
 
     async def metrics(self) -> Totals:
         """Return the metrics of all processes; the last ones of a slow worker."""
-
-        async def refresh(worker: Worker) -> None:
-            with suppress(LinkLost, TimeoutError):
-                async with asyncio.timeout(METRICS_S_MAX):
-                    worker.samples = await worker.calls.samples()
-
-        await asyncio.gather(*map(refresh, self._started.values()))
+        await asyncio.gather(*map(Worker.refresh_samples, self._started.values()))
         others = [self._retained, *(each.samples for each in self._started.values())]
         return await asyncio.to_thread(Totals, [*self._registry.collect()], others)
 
@@ -263,9 +264,8 @@ class WorkerPool:
             until_s = asyncio.get_running_loop().time() + REPORTED_S
             self._last_end = until_s, f"worker {number}: {reason}"
             failures = 0 if has_started else failures + 1
-            if failures >= FAILED_STARTS_MAX and not (
-                self._started and self._was_complete
-            ):
+            is_serving = self._started and self.complete.is_set()
+            if failures >= FAILED_STARTS_MAX and not is_serving:
                 report_failure("worker", Unavailable(reason), is_fatal=True)
                 return
             await asyncio.sleep(backoff_s(failures, max_s=RESTART_S_MAX))
@@ -309,7 +309,8 @@ class WorkerPool:
         for other in self._started.values():
             worker.child.connect(worker.number, other.child, other.number)
         self._started[worker.number], self._links[worker.number] = worker, worker.link
-        self._was_complete |= len(self._started) == self._count
+        if len(self._started) == self._count:
+            self.complete.set()
         _log.info("worker runs", worker=worker.number, pid=worker.child.pid)
         while True:
             with suppress(TimeoutError):

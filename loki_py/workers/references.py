@@ -10,6 +10,7 @@ import asyncio
 import io
 import os
 import pickle
+import resource
 import threading
 import weakref
 from collections.abc import Callable, Mapping, Sequence
@@ -48,6 +49,9 @@ from loki_py.workers.parcels import (
 
 SHARED_BYTES_MIN = 128 << 10
 """A smaller open section is copied, so that small tenants need no descriptors."""
+
+FILES_SHARE_MAX = 1 / 4
+"""With this share of the limit on open files in use for it, no more rows are shared."""
 
 
 class FileUnreadable(DataUnreadable):
@@ -88,6 +92,8 @@ class References:
         self._loop = asyncio.get_running_loop() if peer_of else None
         self._sharing, self._receiving = threading.RLock(), threading.RLock()
         self._shared = dict[int, SharedMemory]()  # by the id of our object
+        files_max, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+        self._shared_max = files_max * FILES_SHARE_MAX
         self._received: dict[Address, object] = {}
         self._addresses: dict[int, Address] = {}  # by the id of a received object
         self._blocks = BlockStore(Path())  # only holds the mapped files
@@ -115,11 +121,15 @@ class References:
                 del self._blocks.files[local.generation]
         return [local.generation for local in files if local.is_damaged]
 
-    def address_of(self, value: object, lists: "SentLists") -> Address:
+    def address_of(self, value: object, lists: "SentLists") -> Address | None:
+        """Share an object; return None if it must be copied."""
         if address := self._addresses.get(id(value)):
             return address
         with self._sharing:
             if id(value) not in self._shared:
+                is_rows = type(value) in {EntryBatch, HeadSection}
+                if is_rows and len(self._shared) >= self._shared_max:
+                    return None
                 parcel = _ReferencePacker(self, lists, inline=value).pack(value)
                 self._shared[id(value)] = SharedMemory(encode_parcel(parcel))
                 weakref.finalize(value, self._shared.pop, id(value)).atexit = False
@@ -209,8 +219,8 @@ class _ReferencePacker(Packer):
             return _by_fields(value, streams=self._lists.of(value.streams), footer=None)
         if kind in {FileScan, RemoteFragment, SelectedStreams}:
             return _by_fields(value, streams=self._lists.of(value.streams))
-        if value is not self._inline and _is_shared(value):
-            address = self._references.address_of(value, self._lists)
+        is_shared = value is not self._inline and _is_shared(value)
+        if is_shared and (address := self._references.address_of(value, self._lists)):
             return References.object_at, (_Here, address)
         if kind is SeriesSubset:  # it refers to its shared table, and needs no texts
             return NotImplemented

@@ -230,6 +230,40 @@ def test_block_file_that_workers_cannot_open_is_flushed_by_the_main_process():
         until(lambda: not any(map(is_alive, pids)))
 
 
+def test_heads_of_more_tenants_than_descriptors_are_read_and_then_freed():
+    limit = "import resource; resource.setrlimit(resource.RLIMIT_NOFILE, (100, 100))"
+    line = "x" * 150_000
+
+    def shared_count():
+        files = Path(f"/proc/{server.pid}/fd").iterdir()
+        return sum("memfd:loki" in os.path.realpath(each) for each in files)
+
+    with Server({"tenants_enabled": "true", "server.workers": "1"}) as server:
+        server.prefix = running_first(limit)
+        server.start()
+        idle_count = shared_count()
+        for tenant in map(str, range(100)):
+            assert (push(server, tenant, line), lines(server, tenant)) == (204, [line])
+        assert shared_count() > idle_count
+
+        call(server, "POST", "/flush")
+
+        until(lambda: shared_count() == idle_count)
+
+
+def test_worker_that_is_stopped_leaves_its_counts(server):
+    before = metric(server, name := "loki_distributor_lines_received_total")
+    for line in "ab":
+        push(server, "counted", line)
+
+    for pid in (pids := workers_of(server.pid)):
+        os.kill(pid, signal.SIGTERM)
+    until(lambda: not any(map(is_alive, pids)))
+
+    until(lambda: metric(server, "loki_py_workers") == 2)
+    assert metric(server, name) == before + 2
+
+
 def test_killed_workers_lose_no_acknowledged_line(server):
     ledger = Ledger()
     for number in (signal.SIGKILL, signal.SIGTERM):

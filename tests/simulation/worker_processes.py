@@ -112,5 +112,5 @@ class WorkerProcess:
     async def _end_when_retired(self) -> None:
         await self.wired.retire()
         await self._server.drain(self.requests)
-        await self.wired.packs.finish()
+        await self.wired.finish()
         self.kill()
