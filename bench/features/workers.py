@@ -129,7 +129,7 @@ async def small(args: argparse.Namespace) -> None:
             pushes = [agents.push(a, a.sent_until_ns + NS_PER_S) for a in turns]
             for costs in every:
                 with costs.counted() if number >= 0 else contextlib.nullcontext():
-                    await _push(costs.store, pushes, CLIENTS)
+                    await _push(costs.store, pushes, args.clients)
     report_all("small pushes", every, ROUNDS * PUSHES)
 
 
@@ -223,6 +223,7 @@ def main() -> None:
     parser.add_argument("--workers", type=int, nargs="*", default=[3, 8])
     parser.add_argument("--phases", **some_of(*phases))
     parser.add_argument("--tenants", type=int, default=1, help="of the agents")
+    parser.add_argument("--clients", type=int, default=CLIENTS, help="of small pushes")
     parser.add_argument("--megabytes", type=float, default=400)
     parser.add_argument("--real", type=Path, nargs="+", metavar="FILE")
     parser.add_argument("--streams", type=int, help="multiply the real logs")
