@@ -10,8 +10,11 @@ from typing import TypeAlias
 from prometheus_client import CollectorRegistry, Metric
 from prometheus_client.registry import Collector
 
+FLAGS = frozenset({"loki_cache_breaker_open"})
+"""Gauges that are 1 if they are 1 in any process."""
+
 ADDED_GAUGES = frozenset({
-    "loki_cache_breaker_open",
+    *FLAGS,
     "loki_inflight_requests",
     "loki_querier_tail_active",
     "loki_py_result_cache_bytes",
@@ -56,11 +59,10 @@ class Totals(Collector):
     def __init__(self, own: Sequence[Metric], others: Sequence[Samples]) -> None:
         self._metrics = own
         for metric in own:
-            values, metric.samples = (
-                _sum_of(_values_of(metric), metric.name, others),
-                [],
-            )
-            for (name, labels), value in values.items():
+            totals = _sum_of(_values_of(metric), metric.name, others)
+            metric.samples = []
+            for (name, labels), total in totals.items():
+                value = min(total, 1) if name in FLAGS else total
                 metric.add_sample(name, dict(labels), value)
 
     def collect(self) -> Iterable[Metric]:

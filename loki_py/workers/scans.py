@@ -187,10 +187,8 @@ class ScanCalls:
 
     def _run(self, context: QueryContext, parcel: Parcel, claims: int) -> _Outcomes:
         (leaf, search), sent = self.references.unpack(parcel)
-        threads, proxy = (
-            self.executor.threads_of(context.tenant),
-            self.link.proxy(_Claims, claims),
-        )
+        threads = self.executor.threads_of(context.tenant)
+        proxy = self.link.proxy(_Claims, claims)
 
         def fetched(number: int) -> StartedTask:
             task = sent[number].restored(
@@ -265,9 +263,8 @@ class _CallersFilter(DuplicateFilter):
 def _leaf_of(tenant: str, spec: LeafSpec) -> tuple[LeafScan, LineSearch | None]:
     plan = spec.query.plan(with_tenants_apart(tenant, parse(spec.query.text)))
     leaf = plan.leaves[spec.leaf]
-    return LeafScan(leaf.scan, leaf.evaluator, plan.early_stop), with_search(
-        leaf.scan
-    ).search
+    search = with_search(leaf.scan).search
+    return LeafScan(leaf.scan, leaf.evaluator, plan.early_stop), search
 
 
 def _with_streams(

@@ -80,6 +80,7 @@ def registry_with(value):
     Counter("lines", "", registry=registry).inc(value)
     Gauge("limit", "", registry=registry).set(value)
     Gauge("loki_querier_tail_active", "", registry=registry).set(value)
+    Gauge("loki_cache_breaker_open", "", registry=registry).set(1)
     return registry
 
 
@@ -97,6 +98,7 @@ def test_counters_include_ended_workers_and_only_some_gauges_add_up():
         "lines_created": main.get_sample_value("lines_created"),
         "limit": 1,
         "loki_querier_tail_active": 21,
+        "loki_cache_breaker_open": 1,
     }
 
 

@@ -70,10 +70,8 @@ class Division:
         if share < SHARE_MIN and not joins:
             return None
         if self._filled and self._filled + share > 1:
-            self._current, self._filled = (
-                min(self._loads, key=self._loads.__getitem__),
-                0,
-            )
+            self._current = min(self._loads, key=self._loads.__getitem__)
+            self._filled = 0
         self._filled += share
         self._loads[self._current] += share
         self._loads[None] += share * COORDINATION_RATIO
