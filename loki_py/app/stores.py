@@ -172,6 +172,18 @@ def _uncached(
         return WiredStore(
             configured, configured, configured.start, url, closing, buckets
         )
+    return replace(_either(config, configured, former, buckets), closing=closing)
+
+
+def _either(
+    config: Config,
+    configured: FilesystemStore | Bucket,
+    former: FilesystemStore | Bucket,
+    buckets: Sequence[Bucket],
+) -> WiredStore:
+    """Return whichever store has the objects; see `choose_store`."""
+    storage = config.common.storage
+    places = storage, storage.former or storage
 
     def choose() -> ObjectStore:
         chosen = choose_store(config, configured, former)
@@ -200,13 +212,7 @@ def _uncached(
         return _url_of(config, places[uses_former()])
 
     return WiredStore(
-        deferred,
-        deferred,
-        open_both,
-        location,
-        closing,
-        buckets,
-        uses_former=uses_former,
+        deferred, deferred, open_both, location, (), buckets, uses_former=uses_former
     )
 
 

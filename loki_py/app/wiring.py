@@ -175,15 +175,9 @@ def wire(
         services[name] = listening.service
         checks.append(listening.check)
     lifecycle: Lifecycle = _lifecycle_of(base, ingesters, services, checks)
+    totals = base.workers.metrics if base.workers else None
     backends = Backends(
-        Process(
-            config,
-            version,
-            registry,
-            lifecycle,
-            log_level,
-            base.workers.metrics if base.workers else None,
-        ),
+        Process(config, version, registry, lifecycle, log_level, totals),
         base.overrides,
         _rings_of(base, ingesters),
         status.backend,
