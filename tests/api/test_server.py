@@ -11,12 +11,11 @@ from fakes.listener import new_server
 from fakes.queries import FakeQueries
 from fakes.rings import instance, ring_of
 
-from loki_py.api import route
+from loki_py.api import route, server
 from loki_py.api.admin import process as admin
 from loki_py.api.admin import ring
 from loki_py.api.admin.ring_pages import Rings
 from loki_py.api.context import ApiContext, Process, Tenancy
-from loki_py.api.http import requests
 from loki_py.api.http.bodies import BytesInFlight
 from loki_py.api.push.bodies import PushCaps
 from loki_py.api.push.handler import LOKI, PUSH_ROUTES, PushRoute, loki_acceptor
@@ -665,7 +664,7 @@ async def test_unread_responses_of_one_tenant_leave_room_for_others(monkeypatch)
     path, logql = "/loki/api/v1/query_range", '{a="b"}'
     headers = {"X-Scope-OrgID": "quiet"}
     response = await world.client.get(path, params={"query": logql}, headers=headers)
-    for module in (requests, route):
+    for module in (server, route):
         monkeypatch.setattr(module, "RESPONSES_BYTES_MAX", 5 * len(response.content))
     world = World(auth=True)
     world.queries.lines = ["x" * 2_000]

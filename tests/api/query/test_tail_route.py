@@ -56,14 +56,11 @@ class FakeTails:
         self.requests = []
         self.closed = asyncio.Event()
 
-    def check(self, tenant, request):
+    @contextlib.asynccontextmanager
+    async def opened(self, tenant, request):
         self.requests.append((tenant, request))
         if self.refusal is not None:
             raise self.refusal
-
-    @contextlib.contextmanager
-    def opened(self, tenant, request):
-        self.check(tenant, request)
         yield self
 
     async def frames(self):

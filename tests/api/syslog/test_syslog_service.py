@@ -18,6 +18,8 @@ from loki_py.api.syslog import inbox, tcp, udp
 from loki_py.api.syslog.service import SyslogService
 from loki_py.app.security import security_of, security_warnings
 from loki_py.base.runtime.clock import SystemClock
+from loki_py.base.runtime.mirror import Mirror
+from loki_py.base.runtime.scheduler import Quotas
 from loki_py.cluster.proofs.ignored_tenants import IgnoredTenants
 from loki_py.cluster.protocols import PER_STREAM_RATE_LIMIT, Discard, PushResult
 from loki_py.config.limits import StaticOverrides
@@ -56,6 +58,9 @@ class Receiver:
             registry=self.registry,
             refusals=None,
             ignored_tenants=IgnoredTenants("fake"),
+            mirror=Mirror(),
+            quotas=Quotas(),
+            main=None,
         )
         api, certificates, *_ = security_of(base, lambda: True)
         shared = certificates, overrides, self.registry
