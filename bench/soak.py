@@ -5,8 +5,9 @@
             --folder DIR       keep the data and the logs
 
 Agents push while their pods are replaced; dashboards, tails and rules read. Every fifth
-tenant has a short retention, and one member is killed and started again. Prints a JSON
-line for each minute and for each check. Exits with status 1 if a check fails.
+tenant has a short retention. The last member has workers; it and one other are killed
+together and started again. Prints a JSON line for each minute and for each check. Exits
+with status 1 if a check fails.
 """
 
 import argparse
@@ -61,13 +62,13 @@ def settings_of(args: argparse.Namespace, folder: Path, load: Load) -> dict[str,
 
 
 async def crash(cluster: LocalCluster, load: Load) -> None:
-    """Kill a member and start it again; new requests avoid it meanwhile."""
+    """Kill all members but the first, and start them again."""
     await asyncio.sleep(KILL_AT * load.tick_s)
-    member = cluster.members["member-2"]
-    with load.without(member.url):
-        member.kill()
-        member.launch()
-        await asyncio.to_thread(member.wait_ready)
+    _, *members = cluster.members.values()
+    with load.outage():
+        for member in members:
+            member.kill()
+        await asyncio.to_thread(cluster.start_stopped)
 
 
 async def soak(cluster: LocalCluster, load: Load) -> list[dict]:
@@ -98,6 +99,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--minutes", type=float, default=90)
     parser.add_argument("--tenants", type=int, default=50)
     parser.add_argument("--agents", type=int, default=100)
+    parser.add_argument("--workers", type=int, default=2, help="of the last member")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--folder", type=Path, help="a new directory")
     parser.add_argument(
@@ -128,7 +130,10 @@ def main() -> int:
     with tempfile.TemporaryDirectory(prefix="soak-") as temporary:
         (folder := args.folder or Path(temporary)).mkdir(parents=True, exist_ok=True)
         settings = settings_of(args, folder.absolute(), load)
-        with LocalCluster(folder, MEMBERS, settings=settings) as cluster:
+        cluster = LocalCluster(folder, MEMBERS, settings=settings)
+        *_, last = cluster.members.values()
+        last.settings["server.workers"] = str(args.workers)
+        with cluster:
             checks = uvloop.run(soak(cluster, load))
     for check in checks:
         report(measured="check", **check)

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from bench.support.connections import Request
 from bench.support.live_costs import values_of
-from bench.support.server import cpu_s_of, memory_of
+from bench.support.server import cpu_s_of, memory_of, workers_of
 from bench.support.soak_load import Load, response_to
 from bench.support.stores import request
 from bench.workloads.mixed_logs import NS_PER_S
@@ -26,8 +26,12 @@ STEP_S = 10
 
 
 def sample_of(cluster: LocalCluster) -> dict[str, object]:
-    """Return the figures of each member, without its merge process, and of etcd."""
-    pids = [member.pid for member in cluster.members.values()]
+    """Return the figures of the members, then of their workers, and of etcd.
+
+    Only `cpu_s` includes child processes, and so has no figures for workers.
+    """
+    members = [member.pid for member in cluster.members.values()]
+    pids = members + [worker for pid in members for worker in workers_of(pid)]
 
     def entries(folder: str) -> list[int]:
         return [len([*Path(f"/proc/{pid}/{folder}").iterdir()]) for pid in pids]
@@ -40,7 +44,7 @@ def sample_of(cluster: LocalCluster) -> dict[str, object]:
         "resident_mib": [each["resident_mib"] for each in memories],
         "threads": entries("task"),
         "open_files": entries("fd"),
-        "cpu_s": [round(cpu_s_of(pid)) for pid in pids],
+        "cpu_s": [round(cpu_s_of(pid)) for pid in members],
         "etcd_mb": [round(each / 1e6, 2) for each in etcd_bytes],
     }
 

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import itertools
 import json
+import math
 import random
 import time
 import urllib.parse
@@ -18,7 +19,7 @@ from bench.workloads.agents import Agent, Agents, tenants_of
 from bench.workloads.mixed_logs import NS_PER_S
 
 LINES, PERIOD_S = 20, 4
-PUSH_TRIES_MAX = 20
+PUSH_TRIES_MAX = 120
 RETRY_S = 1
 NEW_PODS = 0.05
 """The share of the pods that is replaced in each tick."""
@@ -79,12 +80,15 @@ class Load:
         self.counts: Counter[str] = Counter()
         self._errors: dict[str, str] = {}
         self._urls: list[str] = []
+        self._outage_until_s = 0.0
 
     @contextlib.contextmanager
-    def without(self, url: str) -> Iterator[None]:
-        self._urls.remove(url)
+    def outage(self) -> Iterator[None]:
+        """Allow requests to fail that overlap with the block."""
+        self._outage_until_s, begin_s = math.inf, time.monotonic()
         yield
-        self._urls.append(url)
+        self._outage_until_s = time.monotonic()
+        self.counts["outage_s"] = round(self._outage_until_s - begin_s)
 
     async def run(self, urls: Sequence[str], seconds: float) -> None:
         self._urls, end_s = list(urls), time.monotonic() + seconds
@@ -121,9 +125,10 @@ class Load:
             for kind in ("lines", "panels", "tailed", "rules", "alerts", "compactions")
         ]
 
-    def _failed(self, kind: str, error: object, url: str = "") -> None:
-        """Count a failure, unless the member was killed."""
-        if not url or url in self._urls:
+    def _failed(self, kind: str, error: object, begin_s: float = math.inf) -> None:
+        if begin_s < self._outage_until_s:
+            self.counts["failed_in_outage"] += 1
+        else:
             self.counts[f"failed_{kind}"] += 1
             self._errors.setdefault(kind, repr(error))
 
@@ -149,7 +154,7 @@ class Load:
     ) -> None:
         """Repeat a push at any member until it succeeds, or raise its last error."""
         for tries in range(1, PUSH_TRIES_MAX + 1):
-            if tries > 1 or url not in self._urls:
+            if tries > 1:
                 url = self._rng.choice(self._urls)
             try:
                 await connections[url].send(push)
@@ -183,12 +188,12 @@ class Load:
             await self._send("compactions", run)
 
     async def _send(self, kind: str, request: Request) -> None:
-        url = self._rng.choice(self._urls)
+        begin_s = time.monotonic()
         try:
-            await response_to(url, request)
+            await response_to(self._rng.choice(self._urls), request)
             self.counts[kind] += 1
         except (StatusError, OSError) as error:
-            self._failed(kind, error, url)
+            self._failed(kind, error, begin_s)
 
     async def _tail(self, tenant: str) -> None:
         """Follow a tenant's lines; like Grafana, connect again when the tail ends."""
