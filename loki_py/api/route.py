@@ -158,7 +158,8 @@ class LokiRoute(APIRoute):
                 failure = self._failure_of(request, error)
                 context.metrics.panics.inc(failure.is_unexpected)
                 if failure.is_server_error:
-                    _log.exception("request failed", route=self.gate.name)
+                    fields = failure.log_fields_of(error)
+                    _log.error("request failed", route=self.gate.name, **fields)
                 response = response_of(failure)
                 if request.headers.get("sec-fetch-mode") == "cors":
                     # This header would make the browser show its own password dialog

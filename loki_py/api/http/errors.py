@@ -57,6 +57,13 @@ class Failure:
     headers: Headers = TEXT_HEADERS
     is_unexpected: bool = False
 
+    def log_fields_of(self, error: BaseException) -> dict[str, object]:
+        """Describe the error for the log; only an unexpected one has a traceback."""
+        if self.is_unexpected:
+            return {"exc_info": error}
+        cause = {"cause": repr(error.__cause__)} if error.__cause__ else {}
+        return {"status": self.status, "error": repr(error), **cause}
+
 
 def failure_of(error: BaseException) -> Failure:
     """Return the response to a request that raised `error`."""

@@ -195,7 +195,7 @@ async def _send_frames(tail: TailSession, path: str, send: Send) -> str:
     except Exception as error:  # noqa: BLE001  # reported to the client
         failure = failure_of(error)
         if failure.is_server_error:
-            _log.exception("tail failed")
+            _log.error("tail failed", **failure.log_fields_of(error))
         return failure.text
     return ""
 
