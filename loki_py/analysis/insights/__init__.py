@@ -2,10 +2,11 @@
 
 Reading order: `service` draws random rows with a `reservoir`, in `strata`, and `sample`
 turns the rows into tables. `fields` and `patterns` summarize a sample, with the help of
-`templates`. `conditions` prints the LogQL filter for each result. `traces` has the
-queries that find one request.
+`templates` and `error_texts`. `conditions` prints the LogQL filter for each result.
+`traces` has the queries that find one request.
 
 "What changed?": `features` and `numbers` list what lines have in common, with the
 help of `tracebacks` and `traceback_forms`. `evidence` scores how much each feature
-changed, `candidates` selects and classifies them, and `changes` groups and ranks them.
+changed, `candidates` selects and classifies them, `findings` groups them, and `changes`
+ranks the groups.
 """

@@ -5,7 +5,6 @@ are also scored within subsets of the lines, called *scopes*: the error lines, a
 lines in which a number is unusual.
 """
 
-import re
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Literal
@@ -13,6 +12,7 @@ from typing import Literal
 import numpy as np
 
 from loki_py.analysis.insights.conditions import Condition
+from loki_py.analysis.insights.error_texts import is_error_field
 from loki_py.analysis.insights.evidence import (
     BASELINE,
     GROWTH_MIN,
@@ -57,12 +57,10 @@ NUMERIC_SCOPES_MAX = 8
 CANDIDATES_MAX = 200
 """The most changes of one category in one scope."""
 
-_IS_ERROR_FIELD = re.compile("(?i)(^|_)(err|error|exception)(_?(message|msg|type))?$")
-
 Category = Literal["errors", "jump", "stopped", "new", "shift"]
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, eq=False)
 class Change:
     """A feature that stands out, and its rows in both samples.
 
@@ -87,6 +85,16 @@ class Change:
     @property
     def kind(self) -> str:
         return {"": "pattern", SERVICE: "service"}.get(self.conditions[0].name, "field")
+
+    @property
+    def tier(self) -> tuple[bool, int]:
+        """Orders faults, then what a deployment also causes, then shifts of traffic."""
+        tier = {"new": 1, "shift": 2}.get(self.category, 0)
+        if self.category == "stopped" and self.kind == "field":
+            tier = 1
+        elif self.category == "new" and self.conditions[0].error:
+            tier = 0  # causes are often logged as warnings
+        return not self.is_significant, tier
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,7 +150,7 @@ class ChangeFinder:
     def _needed_by(self, counts: Counts) -> Floats:
         """Return the score from which each feature's growth is significant."""
         now, before = counts.lines.T
-        messages = filter(_IS_ERROR_FIELD.search, self._features.fields)
+        messages = filter(is_error_field, self._features.fields)
         is_fault = counts.is_error & self._features.named(SERVICE, "", *messages)
         is_new = (before == 0) & (
             now / counts.weight[:, SELECTION] >= NEW_ERROR_LINES_MIN

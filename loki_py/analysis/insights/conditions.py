@@ -4,11 +4,13 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Literal
 
-from loki_py.analysis.insights.templates import pattern_of, regex_of
+from loki_py.analysis.insights.templates import REST_MARK, pattern_of, regex_of
 from loki_py.logql.printer import writable_label
 from loki_py.model.labels import quote
 
 Operator = Literal["=", "=~", ">", "<", "|>"]
+
+_LINE = "_line"
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,6 +21,8 @@ class Condition:
         operand: a string, a regex, a LogQL number, or for `|>` a template.
         parsers: the parsers that the query needs to extract the field.
         title: what users see instead of `name`, if the name means nothing to them.
+        error: in a test of the line, a further one of the field with its error. The
+            template of the message may then be empty.
     """
 
     name: str
@@ -26,10 +30,14 @@ class Condition:
     operand: str
     parsers: Collection[str] = ()
     title: str = ""
+    error: "Condition | None" = None
 
     @property
     def value(self) -> str:
         """The operand as users see it."""
+        if self.error:
+            message = pattern_of(self.operand.removesuffix(REST_MARK)).rstrip(": ")
+            return ": ".join(filter(None, [message, self.error.value]))
         return pattern_of(self.operand) if self.operator == "|>" else self.operand
 
     @property
@@ -64,7 +72,7 @@ def filter_of(*conditions: Condition, negated: bool = False) -> str:
     """
     if not conditions[0].name:
         [condition] = conditions
-        return f"{'!~' if negated else '|~'} {message_regex(condition.operand)}"
+        return _pattern_filter(condition, negated=negated)
     parsers = {parser for each in conditions for parser in each.parsers}
     tests = [each.expression(negated=negated) for each in conditions]
     joined = (" or " if negated else " | ").join(tests)
@@ -72,9 +80,27 @@ def filter_of(*conditions: Condition, negated: bool = False) -> str:
     return " ".join(filter(None, [parser_stages(parsers), *copies, f"| {joined}"]))
 
 
+def _pattern_filter(pattern: Condition, *, negated: bool) -> str:
+    template, error = pattern.operand, pattern.error
+    if error is None:
+        return f"{'!~' if negated else '|~'} {message_regex(template)}"
+    if not template:
+        return filter_of(error, negated=negated)
+    if not negated:
+        return f"|~ {message_regex(template)} {filter_of(error)}"
+    # LogQL's `or` joins only label filters, so a label has to hold the line.
+    message = Condition(_LINE, "=~", f"(?s).*{_message_in_line(template)}.*")
+    either = filter_of(error, message, negated=True)
+    return f'| label_format {_LINE}="{{{{__line__}}}}" {either} | drop {_LINE}'
+
+
 def message_regex(template: str) -> str:
     """Return the LogQL string of a regex that finds a template's message in a line."""
-    return _raw(f'(?:^|"){regex_of(template)}(?:"|$)')
+    return _raw(_message_in_line(template))
+
+
+def _message_in_line(template: str) -> str:
+    return f'(?:^|"){regex_of(template)}(?:"|$)'
 
 
 def _raw(text: str) -> str:

@@ -201,7 +201,7 @@ def _weights_in(lines: pl.DataFrame, sample: Sample, *, is_baseline: bool) -> Fl
     is_own, stratum = pl.col("is_baseline") == is_baseline, ("service", "is_error")
     others_share, errors_share = sample.shares
     weight = pl.coalesce(
-        pl.when(is_own).then("weight").mean().over(*stratum, "template"),
+        pl.when(is_own).then("weight").mean().over(*stratum, "template", "error"),
         pl.when(is_own).then("pool_weight").max().over(stratum),
         pl.when("is_error").then(1 / errors_share).otherwise(1 / others_share),
     )

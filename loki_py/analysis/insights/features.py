@@ -11,6 +11,7 @@ import numpy as np
 import polars as pl
 
 from loki_py.analysis.insights.conditions import Condition, Operator
+from loki_py.analysis.insights.error_texts import ErrorPatterns, error_patterns_of
 from loki_py.analysis.insights.fields import (
     VALUE_CHARS_MAX,
     SampledField,
@@ -47,7 +48,8 @@ class Features:
 
     Attributes:
         lines: those of the selection, then those of the baseline, with the additional
-            columns `is_baseline`, `message`, `template` and those of `tracebacks_in`.
+            columns `is_baseline`, `message`, `template`, `error` (its key in
+            `errors`) and those of `tracebacks_in`.
         table: `name`, `operator` and `operand` of each value and pattern.
         outliers: the features of numbers, which are numbered after those of `table`.
         feature, row: parallel arrays, with one element for each feature of each line.
@@ -59,6 +61,8 @@ class Features:
     feature: Rows
     row: Rows
     fields: Mapping[str, SampledField]
+    errors: ErrorPatterns
+    exceptions: frozenset[str]
 
     def __len__(self) -> int:
         return len(self.table) + len(self.outliers)
@@ -67,8 +71,13 @@ class Features:
         if feature >= len(self.table):
             return self.outliers[feature - len(self.table)].conditions
         name, operator, operand = self.table.row(feature)
-        parsers = self.fields[name].parsers if name else ()
-        return (Condition(name, operator, operand, parsers),)
+        if not name:
+            return (self.errors.condition_of(operand),)
+        return (Condition(name, operator, operand, self.fields[name].parsers),)
+
+    def is_exception(self, condition: Condition) -> bool:
+        """Return whether a condition is the pattern of a traceback's exception."""
+        return not condition.name and condition.operand in self.exceptions
 
     def rows_with(self, feature: int) -> Rows:
         start, end = np.searchsorted(self.feature, [feature, feature + 1])
@@ -89,6 +98,12 @@ def features_of(selection: Sample, baseline: Sample) -> Features:
     lines, patterns = _with_patterns(lines)
     cells = pl.concat([selection.cells, baseline.cells.with_columns(shifted)])
     cells = cells.hstack(lines["is_baseline", "timestamp_ns"][cells["row"]])
+    errors = error_patterns_of(lines, cells)
+    # A traceback is already named after its exception.
+    lines = lines.with_columns(
+        error=pl.when(pl.col("exception").is_null()).then(errors.keys)
+    )
+    patterns = patterns.vstack(lines.select("row", template="error").drop_nulls())
     fields, pairs = {}, [_pairs("", "|>", patterns["template"], patterns["row"])]
     for field in commonest_fields(
         cells.filter(~(_IS_LEVEL & _IS_ERROR_OR_UNKNOWN)), FIELDS_MAX
@@ -106,7 +121,8 @@ def features_of(selection: Sample, baseline: Sample) -> Features:
     sizes = np.array([*grouped["row"].list.len(), *map(len, more)], np.int64)
     feature = np.repeat(np.arange(len(sizes)), sizes)
     row = np.concatenate([grouped["row"].explode().to_numpy(), *more])
-    return Features(lines, grouped.select(keys), outliers, feature, row, fields)
+    table, exceptions = grouped.select(keys), frozenset(lines["exception"].drop_nulls())
+    return Features(lines, table, outliers, feature, row, fields, errors, exceptions)
 
 
 def _with_patterns(lines: pl.DataFrame) -> tuple[pl.DataFrame, pl.DataFrame]:

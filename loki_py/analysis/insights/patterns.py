@@ -6,6 +6,7 @@ import numpy as np
 import polars as pl
 
 from loki_py.analysis.insights.conditions import Condition, filter_of
+from loki_py.analysis.insights.error_texts import error_patterns_of
 from loki_py.analysis.insights.sample import Sample, example_of, services_of
 from loki_py.analysis.insights.templates import messages_of, templates_of
 from loki_py.base.runtime.checkpoints import checkpoint
@@ -17,12 +18,16 @@ INTERVALS = 20
 
 def top_patterns(sample: Sample, *, patterns_max: int) -> list[dict[str, Any]]:
     """Return the patterns with the most lines, in the API's format."""
-    templates = templates_of(messages_of(sample.lines["line"]))
-    lines = sample.lines.with_columns(template=templates)
+    messages = messages_of(sample.lines["line"])
+    lines = sample.lines.with_columns(message=messages, template=templates_of(messages))
+    errors = error_patterns_of(lines, sample.cells)
+    lines = lines.with_columns(template=errors.keys.fill_null(lines["template"]))
     sums = lines.group_by("template").agg(pl.sum("weight"))
     top = sums.sort("weight", "template", descending=[True, False]).head(patterns_max)
     return [
-        _described(sample, template, lines.filter(template=template))
+        _described(
+            sample, errors.condition_of(template), lines.filter(template=template)
+        )
         for template in top["template"]
     ]
 
@@ -34,9 +39,10 @@ def intervals_of(lines: pl.DataFrame, start_ns: int, end_ns: int) -> Rows:
     return interval.astype(np.int64).clip(0, INTERVALS - 1)
 
 
-def _described(sample: Sample, template: str, lines: pl.DataFrame) -> dict[str, Any]:
+def _described(
+    sample: Sample, condition: Condition, lines: pl.DataFrame
+) -> dict[str, Any]:
     checkpoint()
-    condition = Condition("", "|>", template)
     weights = lines["weight"].to_numpy()
     interval = intervals_of(lines, sample.start_ns, sample.end_ns)
     levels = lines["level"].unique()

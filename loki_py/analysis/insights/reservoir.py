@@ -13,8 +13,8 @@ import numpy as np
 import polars as pl
 import pyarrow as pa
 
+from loki_py.analysis.insights.error_texts import rough_patterns_of
 from loki_py.analysis.insights.strata import Keys, leading, weights_of
-from loki_py.analysis.insights.templates import masked, messages_of
 from loki_py.logql import ast
 from loki_py.logql.exec.frame import Mask, Rows, true_in
 from loki_py.logql.exec.log_leaf import filtering, surviving, with_used_streams
@@ -204,7 +204,7 @@ def _thinned(errors: EntryBatch, key: Keys, weight: Floats, count: int) -> Drawn
     """Choose `count` error lines, with a stratum for each message of each service."""
     if len(errors) == count:
         return Drawn(errors, weight, weight, is_error=True)
-    message = masked(messages_of(pl.Series(errors.line))).rank("dense").to_numpy()
+    message = rough_patterns_of(errors).rank("dense").to_numpy()
     names, service = _services_in(errors)
     pair = message.astype(np.int64) * len(names) + service
     stratum = np.unique(pair, return_inverse=True)[1]

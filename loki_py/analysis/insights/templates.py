@@ -29,20 +29,23 @@ NUMBER = "number_in_text"
 TITLE_WORDS = 4
 
 # Private-use characters mark a number to extract, a variable word and a truncated tail.
-_NUMBER_MARK, _WORD_MARK, _REST_MARK = "\U0010fffb", "\U0010fffc", "\U0010fffd"
+_NUMBER_MARK, _WORD_MARK, REST_MARK = "\U0010fffb", "\U0010fffc", "\U0010fffd"
 _NUMBER = (
     rf"(?:[A-Za-z_]+:)?(?P<{NUMBER}>-?[0-9]+(?:\.[0-9]+)?(?:[nuµm]?s)?)[A-Za-z%/.:]*"
 )
-_LETTER = rf'[^ \t\r\n\f"=,;()\[\]{{}}\\{_REST_MARK}]'
+_LETTER = rf'[^ \t\r\n\f"=,;()\[\]{{}}\\{REST_MARK}]'
 _WORD = re.compile(f"({_LETTER}+)")
 _VARIABLE = rf"(\\[nrt])?{_LETTER}*[0-9{_WORD_MARK}{_NUMBER_MARK}]{_LETTER}*"
 _PRINTED = str.maketrans(
-    {"\n": r"\n", "\r": r"\r", "\t": r"\t", _WORD_MARK: r"\S+", _REST_MARK: ".*"}
+    {"\n": r"\n", "\r": r"\r", "\t": r"\t", _WORD_MARK: r"\S+", REST_MARK: ".*"}
     | {_NUMBER_MARK: _NUMBER}
 )
-_MESSAGE = (
-    r'(?:"(?:msg|message|_msg|log|event|body)"\s*:\s*|(?:^|\s)(?:msg|message|event)=)'
-    r'"((?:[^"\\]|\\.)+)"'
+_QUOTED = r'"((?:[^"\\]|\\.)+)"'
+_MESSAGES = (
+    # These come first, because an error object before them may have a `message`.
+    rf'"(?:msg|@mt?)"\s*:\s*{_QUOTED}',
+    r'(?:"(?:message|_msg|log|event|body)"\s*:\s*|(?:^|\s)(?:msg|message|event)=)'
+    + _QUOTED,
 )
 
 _Words = tuple[str, ...]
@@ -50,7 +53,8 @@ _Words = tuple[str, ...]
 
 def messages_of(lines: pl.Series) -> pl.Series:
     """Return the quoted message field of each line; the whole line if it has none."""
-    return lines.str.extract(_MESSAGE).fill_null(lines)
+    first, second = map(lines.str.extract, _MESSAGES)
+    return first.fill_null(second).fill_null(lines)
 
 
 def masked(texts: pl.Series) -> pl.Series:
@@ -60,12 +64,12 @@ def masked(texts: pl.Series) -> pl.Series:
 
 def _head(texts: pl.Series) -> pl.Series:
     text = pl.col("text")
-    head = text.str.head(TEXT_CHARS_MAX).str.replace(f"{_LETTER}+$", "") + _REST_MARK
+    head = text.str.head(TEXT_CHARS_MAX).str.replace(f"{_LETTER}+$", "") + REST_MARK
     cut = pl.when(text.str.len_chars() > TEXT_CHARS_MAX).then(head).otherwise(text)
     return texts.to_frame("text").select(cut).to_series()
 
 
-def templates_of(texts: pl.Series) -> pl.Series:
+def templates_of(texts: pl.Series, *, variants_max: int = VARIANTS_MAX) -> pl.Series:
     """Return the template of each string."""
     marked = masked(texts)
     groups: defaultdict[_Words, dict[_Words, str]] = defaultdict(dict)
@@ -74,7 +78,7 @@ def templates_of(texts: pl.Series) -> pl.Series:
         groups[tuple(parts[::2])][tuple(parts[1::2])] = text
     templates: dict[str, str] = {}
     for separators, members in groups.items():
-        for words, cluster in _clusters(list(members)):
+        for words, cluster in _clusters(list(members), variants_max):
             pairs = zip(separators, (*words, ""), strict=True)
             template = "".join(separator + word for separator, word in pairs)
             templates |= {members[each]: template for each in cluster}
@@ -95,11 +99,13 @@ def templates_within(names: pl.Series, texts: pl.Series) -> pl.Series:
     found = found.join(
         pl.concat(templates), ["name", "text"], "left", maintain_order="left"
     )
-    rest = found["template"].str.strip_suffix(_REST_MARK).str.strip_suffix(_WORD_MARK)
-    return _REST_MARK + found["name"] + rest + _REST_MARK
+    rest = found["template"].str.strip_suffix(REST_MARK).str.strip_suffix(_WORD_MARK)
+    return REST_MARK + found["name"] + rest + REST_MARK
 
 
-def _clusters(members: list[_Words]) -> Iterator[tuple[Sequence[str], list[_Words]]]:
+def _clusters(
+    members: list[_Words], variants_max: int
+) -> Iterator[tuple[Sequence[str], list[_Words]]]:
     """Yield the words of each template with the strings that it matches."""
     waiting = [members]
     while waiting:
@@ -112,7 +118,7 @@ def _clusters(members: list[_Words]) -> Iterator[tuple[Sequence[str], list[_Word
         varying = [(len(each), at) for at, each in enumerate(columns) if len(each) > 1]
         constant = sum(len(each) == 1 and _WORD_MARK not in each for each in columns)
         variants, at = min(varying)
-        if variants > VARIANTS_MAX and constant > len(varying):
+        if variants > variants_max and constant > len(varying):
             yield [_WORD_MARK if len(c) > 1 else c.pop() for c in columns], group
             continue
         parts = defaultdict(list)
@@ -145,10 +151,10 @@ def with_number_marked(template: str, word: int) -> tuple[str, str]:
 
 def pattern_of(template: str) -> str:
     """Return a template as users see it."""
-    return template.replace(_WORD_MARK, WILDCARD).replace(_REST_MARK, WILDCARD)
+    return template.replace(_WORD_MARK, WILDCARD).replace(REST_MARK, WILDCARD)
 
 
 def regex_of(template: str) -> str:
     """Return an RE2 expression that fully matches every string of a template."""
     escaped = literal_regex(template).translate(_PRINTED)
-    return f"(?s:{escaped})" if _REST_MARK in template else escaped
+    return f"(?s:{escaped})" if REST_MARK in template else escaped

@@ -5,7 +5,7 @@ The patterns also accept the escapes of a JSON string.
 
 import polars as pl
 
-from loki_py.analysis.insights.templates import masked, regex_of
+from loki_py.analysis.insights.templates import REST_MARK, masked, regex_of
 
 PREFIXES_MAX = 20
 
@@ -31,21 +31,30 @@ _FILLER = (
 """Matches source code and the other lines between frames, after their prefix."""
 
 _CAUSE = r"(?:Caused by|Suppressed|\[cause\]): "
-_TEXT = rf'(?P<text>(?::| serving )[^\n\r"\\]*|{_END})'
-_USUAL_EXCEPTION = (
+_DETAILS = r'(?::| serving )[^\n\r"\\]*'
+_TEXT = f"(?P<text>{_DETAILS}|{_END})"
+_USUAL_NAME = (
     r"(?:^|[^\w.$\\]|\\[nt])(?P<name>(?:[\w$]+\.)*(?:[A-Z][\w$]*)?(?:Error|Exception"
-    rf"|Throwable)(?:\$\w+)*(?: \[\w+\])?|panic|fatal error){_TEXT}"
+    r"|Throwable)(?:\$\w+)*(?: \[\w+\])?|panic|fatal error)"
 )
+_USUAL_EXCEPTION = _USUAL_NAME + _TEXT
+_ROOT_CAUSE = rf'(?s)^.*{_BREAK}(Caused by: [^\n\r"\\]+)'
 _ANY_EXCEPTION = (
     r"(?P<name>(?:\w+\.)+[A-Za-z][\w$]*|[A-Z][a-z]+[A-Z0-9]\w*|Exception)" + _TEXT
 )
 
 
 def exception_in(entry: pl.Expr) -> pl.Expr:
-    """Return `name` and `text` of the exception of a whole traceback, or nulls."""
+    """Return `name` and `text` of the exception of a whole traceback, or nulls.
+
+    The text ends with the root cause, because one exception may wrap different ones.
+    """
     last = rf"(?s)^.*(?:{_PYTHON_FRAME}).*?{_BREAK}(?: +\| )?{_ANY_EXCEPTION}"
-    ended, begun = map(entry.str.extract_groups, (last, _USUAL_EXCEPTION))
-    return _first_of(ended, begun)
+    # A name before a quote is a field such as `type`, which lacks the text.
+    first = rf"{_USUAL_NAME}(?P<text>{_DETAILS}|\s*(?:$|{_BREAK}|\\r))"
+    ended, begun, named = map(entry.str.extract_groups, (last, first, _USUAL_EXCEPTION))
+    root = (REST_MARK + entry.str.extract(_ROOT_CAUSE)).fill_null("")
+    return _first_of(ended, begun, named).struct.with_fields(pl.field("text") + root)
 
 
 def with_forms(lines: pl.DataFrame) -> pl.DataFrame:
@@ -88,7 +97,9 @@ def _after_prefix(messages: pl.Series) -> pl.Series:
     return messages.str.extract(f"(?s)^(?:{either})(.*)")
 
 
-def _first_of(one: pl.Expr, other: pl.Expr) -> pl.Expr:
-    """Return the first of two matches of an exception, without the end of its line."""
-    found = pl.when(one.struct["name"].is_not_null()).then(one).otherwise(other)
+def _first_of(*matches: pl.Expr) -> pl.Expr:
+    """Return the first of the matches of an exception, without the end of its line."""
+    found = pl.coalesce(
+        pl.when(m.struct["name"].is_not_null()).then(m) for m in matches
+    )
     return found.struct.with_fields(pl.field("text").str.replace(f"{_END}$", ""))

@@ -97,7 +97,9 @@ def test_known_error_in_another_service_is_a_finding():
     assert summary(traffic() + usual + new_errors()) == [("errors", "pay")]
 
 
-@pytest.mark.parametrize(("failing", "cause"), [("a", "a"), ("b", "b"), ("ab", "bank")])
+@pytest.mark.parametrize(
+    ("failing", "cause"), [("a", "a"), ("b", "b"), ("ab", "retry")]
+)
 def test_pod_is_named_only_if_the_rest_of_its_service_is_well(failing, cause):
     rng, entries = random.Random(1), traffic()
     entries += [line("index", n, "no shard", "error") for n in range(END)]
@@ -132,7 +134,7 @@ def test_new_error_field_under_a_known_message_is_a_finding():
         line("pay", n, f'msg="failed" err={c}', "error") for n, c in causes.items()
     ]
 
-    assert summary(traffic() + errors) == [("errors", "disk")]
+    assert summary(traffic() + errors) == [("errors", "failed: disk")]
 
 
 def test_errors_that_began_before_the_selection_are_at_least_a_weaker_signal():

@@ -88,6 +88,8 @@ def test_traceback_is_one_finding_whose_filter_finds_its_exception(exception, lo
 
     [found] = findings(entries)
 
+    if "Caused by" in TRACEBACKS[exception] and logger in {"whole", "field"}:
+        exception += "<_>Caused by: java.io.IOException: disk is full"
     assert (found["category"], found["value"]) == ("errors", f"<_>{exception}<_>")
     assert exception.split()[0].rstrip(":") in found["example"]
     filtered = sampled(entries, NOW, END, stages=found["filter"])
