@@ -45,13 +45,14 @@ let refreshTimer = 0;
 let viewBeforeContext = "lines";
 
 /** Maps view names to functions that draw the view and may return the query's statistics.
- * A view's module is loaded on first use. */
+ * A view without a result stays empty. Its module is loaded on first use. */
 const VIEWS = {
   lines: readLines,
   table: async (query, range, signal) => {
     if (!isMetric(query)) return readLines(query, range, signal);
     const { series, stats } = await pointsOf(query, range, signal);
-    view.replaceChildren((await import("./chart.js")).pointTable(series));
+    const { pointTable } = await import("./chart.js");
+    view.replaceChildren(...(series.length ? [pointTable(series)] : []));
     return stats;
   },
   graph: async (query, range, signal) =>
@@ -136,8 +137,8 @@ async function show({ isFresh = false, preloaded = null } = {}) {
     await panels;
     if (needsPanels && !signal.aborted) panelsKey = key;
     if (needsPanels && !signal.aborted && !isMarked()) forgetChoice();
-    if (stats && isList(name) && !list.entries.length && !isMarked())
-      await explainEmptyResult(query, range, signal);
+    const isEmpty = isList(name) ? stats && !list.entries.length : !view.hasChildNodes();
+    if (isEmpty && !isMarked()) await explainEmptyResult(query, range, signal);
   } catch (error) {
     if (!signal.aborted && !isAborted(error)) await fail(error);
   } finally {
@@ -200,7 +201,10 @@ function clearResults() {
 }
 
 async function fail(error) {
-  if (error.status === 401) return logIn().then(() => show());
+  if (error.status === 401) {
+    clearResults(); // the panels fail for the same reason
+    return logIn().then(() => show());
+  }
   const { hintFor } = await import("./hints.js");
   clearResults();
   if (!state.search) showQuery(state.query, errorSpanOf(error.message, state.query));

@@ -23,6 +23,7 @@ export async function drawChanges(host, query, range, signal) {
     range,
     signal,
   );
+  if (!selection.lines && !baseline.lines) return host.replaceChildren();
   const [during, before] = [selection, baseline].map(({ start, end }) =>
     el("b", rangeName({ from: String(msOf(start)), to: String(msOf(end)) })),
   );
@@ -74,11 +75,14 @@ function rowOf(change, query, baseline) {
   const { message, rest } = summarize({ line: change.example, level: "" });
   drawLine(example, `${message} ${rest}`, null, EXAMPLE_CHARS_MAX);
   const more = services.length > SERVICES_MAX ? ` and ${services.length - SERVICES_MAX} more` : "";
-  const common = related.map((each) =>
-    link(each.name ? `${each.name} ${each.operator} ${each.value}` : each.value, () =>
-      show(withStage(only, each.filter)),
-    ),
-  );
+  const isNews = (each) => each.name !== "service_name" || !services.includes(each.value);
+  const common = related
+    .filter(isNews)
+    .map((each) =>
+      link(each.name ? `${each.name} ${each.operator} ${each.value}` : each.value, () =>
+        show(withStage(only, each.filter)),
+      ),
+    );
   const hasServices = kind !== "service" && services.length > 0;
   return el(
     "li",

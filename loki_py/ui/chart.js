@@ -1,19 +1,19 @@
 /** Draws metric series as a line chart, a bar chart or a table, with a hover tooltip. */
 
-import { el, link, svg, tableOf } from "./dom.js";
+import { el, link, spoken, svg, tableOf } from "./dom.js";
 import { levelOf } from "./levels.js";
 import { clockOf, dayOf, numberOf, ticksOf } from "./time.js";
 
-const [HEIGHT, LEFT, BOTTOM] = [280, 52, 20];
+const [HEIGHT, LEFT, BOTTOM] = [280, 68, 20];
 const SERIES_MAX = 40;
 const ROWS_MAX = 500;
 const HUES = 8;
 
 /** Return the display name of a series, built from its labels. */
-export const nameOf = (labels) =>
+export const nameOf = (labels, isAlone = true) =>
   Object.entries(labels)
     .map(([name, value]) => `${name}=${value}`)
-    .join(" ") || "value";
+    .join(" ") || (isAlone ? "result" : "without these labels");
 
 /** Return a sparkline of [[ms, value]] points. */
 export function sparkOf(points, { fromMs, toMs }) {
@@ -30,26 +30,34 @@ export function sparkOf(points, { fromMs, toMs }) {
 }
 
 /** Draw series as lines or bars; `filtersOf(labels)` returns the buttons of a legend row.
+ *
+ * Without series, the host is left empty.
  * @param {HTMLElement} host
  * @param {Series[]} series
  * @param {TimeRange} range
  */
-export function drawChart(host, series, { fromMs, toMs, stepMs }, { shape, filtersOf }) {
+export function drawChart(
+  host,
+  series,
+  { fromMs, toMs, stepMs },
+  { shape = "lines", filtersOf = null, amountOf = null },
+) {
+  if (!series.length) return host.replaceChildren();
   const largest = ({ points }) =>
     Math.max(...points.map(([, value]) => value).filter(Number.isFinite));
   const sorted = series.toSorted((a, b) => largest(b) - largest(a));
   const shown = sorted.slice(0, SERIES_MAX).map((each, at) => ({
     ...each,
+    name: each.name ?? nameOf(each.labels, series.length === 1),
     hue: each.labels.detected_level
       ? `level-${levelOf(each.labels.detected_level)}`
       : `hue-${at % HUES}`,
     values: new Map(each.points),
     isShown: true,
   }));
-  const width = Math.max(300, host.clientWidth - 28);
+  let width = 0;
   const label = `${series.length} series`;
   const chart = svg("svg.chart", {
-    viewBox: `0 0 ${width} ${HEIGHT}`,
     role: "img",
     "aria-label": label,
   });
@@ -60,6 +68,8 @@ export function drawChart(host, series, { fromMs, toMs, stepMs }, { shape, filte
   for (let ms = Math.ceil(fromMs / stepMs) * stepMs; ms <= toMs; ms += stepMs) times.push(ms);
   const x = (ms) => LEFT + ((ms - fromMs) / (toMs - fromMs)) * (width - LEFT - 8);
   const redraw = () => {
+    width = Math.max(300, host.clientWidth - 28);
+    chart.setAttribute("viewBox", `0 0 ${width} ${HEIGHT}`);
     const visible = shown.filter(({ isShown }) => isShown);
     const isBars = shape === "bars";
     const tops = times.map((ms) => visible.map(({ values }) => values.get(ms) || 0));
@@ -72,7 +82,7 @@ export function drawChart(host, series, { fromMs, toMs, stepMs }, { shape, filte
     const marks = isBars
       ? barsOf(visible, times, x, y)
       : visible.map((each) => lineOf(each, times, x, y));
-    chart.replaceChildren(...axesOf(top, times, width, x, y), ...marks);
+    chart.replaceChildren(...axesOf(top, times, width, x, y, amountOf ?? compactOf), ...marks);
   };
   frame.addEventListener("pointermove", (event) => {
     const part = (event.clientX - chart.getBoundingClientRect().left - LEFT) / (width - LEFT - 8);
@@ -84,8 +94,8 @@ export function drawChart(host, series, { fromMs, toMs, stepMs }, { shape, filte
       .slice(0, 12);
     tooltip.replaceChildren(
       el("b", `${dayOf(ms).slice(5)} ${clockOf(ms)}`),
-      ...lines.map(({ labels, hue, values }) =>
-        el(`span.key.${hue}`, `${nameOf(labels)}: ${numberOf(values.get(ms))}`),
+      ...lines.map(({ name, hue, values }) =>
+        el(`span.key.${hue}`, `${name}: ${(amountOf ?? numberOf)(values.get(ms))}`),
       ),
     );
     tooltip.hidden = false;
@@ -93,7 +103,8 @@ export function drawChart(host, series, { fromMs, toMs, stepMs }, { shape, filte
   });
   frame.addEventListener("pointerleave", () => (tooltip.hidden = true));
   redraw();
-  host.replaceChildren(frame, legendOf(shown, redraw, filtersOf));
+  new ResizeObserver(redraw).observe(frame);
+  host.replaceChildren(frame, legendOf(shown, redraw, filtersOf, amountOf ?? numberOf));
   if (series.length > SERIES_MAX)
     host.append(el("p.note", `The largest ${SERIES_MAX} of ${series.length} series`));
 }
@@ -133,9 +144,10 @@ const barsOf = (series, times, x, y) =>
       });
   });
 
-function axesOf(top, times, width, x, y) {
-  const valueText = (value) =>
-    value.toLocaleString("en", { notation: "compact", maximumSignificantDigits: 4 });
+const compactOf = (value) =>
+  value.toLocaleString("en", { notation: "compact", maximumSignificantDigits: 4 });
+
+function axesOf(top, times, width, x, y, valueText) {
   const rows = [0, 0.25, 0.5, 0.75, 1].flatMap((part) => [
     svg("path.rule", { d: `M${LEFT} ${y(part * top)}H${width}` }),
     svg("text", { x: LEFT - 6, y: y(part * top) + 4, "text-anchor": "end" }, valueText(part * top)),
@@ -146,7 +158,7 @@ function axesOf(top, times, width, x, y) {
 }
 
 /** Return the legend table; clicking a name hides or shows its series. */
-function legendOf(series, redraw, filtersOf) {
+function legendOf(series, redraw, filtersOf, amountOf) {
   const rowOf = (each) => {
     const values = [...each.values.values()].filter(Number.isFinite);
     const mean = values.reduce((a, b) => a + b, 0) / (values.length || 1);
@@ -157,12 +169,12 @@ function legendOf(series, redraw, filtersOf) {
     };
     const props = { class: `link key ${each.hue}`, "aria-pressed": "true" };
     return [
-      link(nameOf(each.labels), toggle, props),
-      ...[values.at(-1) ?? 0, mean, Math.max(...values)].map(numberOf),
-      filtersOf(each.labels),
+      link(each.name, toggle, props),
+      ...[values.at(-1) ?? 0, mean, Math.max(...values)].map(amountOf),
+      filtersOf?.(each.labels),
     ];
   };
-  return tableOf(["series", "last", "mean", "highest", ""], series.map(rowOf));
+  return tableOf(["series", "last", "mean", "highest", spoken("filters")], series.map(rowOf));
 }
 
 /** Return the points as a table: a row for each time, the newest first. */
@@ -179,5 +191,5 @@ export function pointTable(series) {
       `${dayOf(ms)} ${clockOf(ms)}`,
       ...shown.map(({ values }) => (values.has(ms) ? numberOf(values.get(ms)) : "")),
     ]);
-  return tableOf(["time", ...shown.map(({ labels }) => nameOf(labels))], rows);
+  return tableOf(["time", ...shown.map(({ labels }) => nameOf(labels, series.length === 1))], rows);
 }

@@ -1,82 +1,34 @@
-/** The query builder: a chip for each matcher and stage, and menus to add more. */
+/** The query builder: a chip for each condition, and menus to add more. */
 
 import { labelNames, labelValues } from "./complete.js";
+import { conditionsOf, withoutCondition } from "./conditions.js";
 import { button, byId, el, link } from "./dom.js";
 import { estimateOf, insightsOf, topValuesOf } from "./insights.js";
-import { withLevelNames } from "./levels.js";
-import {
-  ALL,
-  DROP_ERRORS,
-  LINE_STAGES,
-  logPart,
-  partsOf,
-  quote,
-  replaced,
-  unquote,
-  withMatcher,
-  withStage,
-  withValue,
-} from "./logql.js";
+import { ALL, logPart, quote, withMatcher, withStage, withValue } from "./logql.js";
 import { choose, item, openMenu } from "./popup.js";
 import { state } from "./state.js";
 import { rangeOf } from "./time.js";
 
 const OPTIONS_MAX = 200;
 const host = byId("chips");
-const SIGNS = { "=": "=", "!=": "≠", "=~": "like", "!~": "not like", ">=": "≥", "<=": "≤" };
-const FILTERS = {
-  "|=": "contains",
-  "!=": "does not contain",
-  "|~": "matches",
-  "!~": "does not match",
-  "|>": "looks like",
-  "!>": "does not look like",
-};
 
 /** Draw the chips of a query; a click calls `change` with the edited query. */
 export function drawChips(query, change) {
-  const { matchers = [], stages = [] } = partsOf(query) ?? {};
-  const chip = (part, text, onclick) =>
-    el(
+  const chipOf = (condition) => {
+    const { text, tests, isMatcher } = condition;
+    const another = ({ currentTarget }) => chooseValue(currentTarget, tests[0].name, query, change);
+    const remove = () => change(withoutCondition(query, condition));
+    return el(
       "span.chip",
-      onclick ? button(text, onclick, { title: "Choose another value" }) : el("span", text),
-      button("×", () => change(replaced(query, part)), { "aria-label": `Remove ${text}` }),
+      isMatcher ? button(text, another, { title: "Choose another value" }) : el("span", text),
+      button("×", remove, { "aria-label": `Remove ${text}` }),
     );
-  const ofMatcher = (matcher) => {
-    const { name, op, value } = matcher;
-    const another = ({ currentTarget }) => chooseValue(currentTarget, name, query, change);
-    return chip(matcher, `${name} ${SIGNS[op] ?? op} ${value}`, another);
   };
   const add = ({ currentTarget }) => addFilter(currentTarget, query, change);
-  const isChosen = ({ start, end }) => `{${query.slice(start, end)}}` !== ALL;
   host.replaceChildren(
-    ...matchers.filter(isChosen).map(ofMatcher),
-    ...stages
-      .filter(({ text }) => ![DROP_ERRORS, ...LINE_STAGES].includes(text))
-      .map((stage) => chip(stage, stageName(stage))),
+    ...conditionsOf(query).map(chipOf),
     button("+ filter", add, { id: "add-filter", class: "chip" }),
   );
-}
-
-function stageName({ tokens, text }) {
-  if (withLevelNames(text) !== text) return withLevelNames(text).slice(1).trim();
-  const label = FILTERS[tokens[0].text];
-  if (label) {
-    const texts = tokens
-      .slice(1)
-      .map(({ kind, text: word }) => (kind === "string" ? unquote(word) : word));
-    // Show a case-insensitive regex of literal text, as a search produces it, as plain text.
-    const [, literal] = /^\(\?i\)((?:\\\W|[^\\.*+?^${}()|[\]])+)$/.exec(texts.join(" ")) ?? [];
-    if (literal && tokens[0].text[1] === "~") {
-      return `${FILTERS[`${tokens[0].text[0]}=`]} ${literal.replace(/\\(.)/g, "$1")}`;
-    }
-    return `${label} ${texts.join(" ")}`;
-  }
-  const inner = text.replace(/^\|\s*/, "");
-  const compared = /^(\w+)\s*(=~|!~|!=|>=|<=|==|=|>|<)\s*("(?:\\.|[^"\\])*"|[\w.]+)$/.exec(inner);
-  if (!compared) return inner;
-  const [, name, op, value] = compared;
-  return `${name} ${SIGNS[op] ?? op} ${value[0] === '"' ? unquote(value) : value}`;
 }
 
 /** Open the menu that adds a text, label or field filter. */
@@ -137,7 +89,7 @@ function chooseValue(anchor, name, query, change) {
 }
 
 /** Let the user choose a label or a field of a query's lines.
- * @param {(field: Field) => void} onField
+ * @param {(field: SampledField) => void} onField
  */
 export function chooseField(anchor, query, onField) {
   const found = insightsOf("fields", logPart(query || ALL), rangeOf(state), undefined, {

@@ -1,7 +1,7 @@
 /** The details of an opened line: its labels, fields, JSON tree and actions. */
 
 import { urlOf } from "./api.js";
-import { copy, el, keys, link, shell } from "./dom.js";
+import { copy, el, keys, link, shell, spoken } from "./dom.js";
 import { idIn } from "./ids.js";
 import { ALL, quote, withValue } from "./logql.js";
 import { fieldsIn, isBranch, jsonOf } from "./parse.js";
@@ -46,17 +46,17 @@ export function detailOf(entry) {
 const rowOf = (field, value, title) =>
   el(
     "tr",
-    el("th", { scope: "row" }, title),
+    el("th", { scope: "row" }, title || spoken(field.source)),
     el("td", field.name),
     el("td.value", value),
     el("td", valueFilterButton(field, value, true), valueFilterButton(field, value, false)),
   );
 
 /** Return the button that includes or excludes lines with a field value. */
-export const valueFilterButton = (field, value, isIncluded) =>
+export const valueFilterButton = (field, value, isIncluded, query = "") =>
   link(
     isIncluded ? "+" : "−",
-    () => go({ query: withValue(state.query, field, value, isIncluded) }),
+    () => go({ query: withValue(query || state.query, field, value, isIncluded) }),
     {
       class: "link pm",
       "aria-label": `${isIncluded ? "Only" : "Without"} ${field.name} ${value}`,

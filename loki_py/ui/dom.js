@@ -49,6 +49,9 @@ export const keys = (...names) => names.map((name) => el("kbd", name));
 export const withCode = (text) =>
   text.split("`").map((part, at) => (at % 2 ? el("code", part) : part));
 
+/** Return text that only screen readers get, such as the heading of a column of buttons. */
+export const spoken = (text) => el("span.spoken", text);
+
 /** Return a table that is sortable by its headings. The first column is text, the rest numbers. */
 export function tableOf(heads, rows) {
   const body = el(
@@ -68,7 +71,7 @@ export function tableOf(heads, rows) {
     body.append(...sortedBy([...body.rows], (row) => row.cells[at].textContent, isDescending));
   };
   const cells = heads.map((head, at) =>
-    el("th", { scope: "col" }, head && link(head, () => sort(at))),
+    el("th", { scope: "col" }, typeof head === "string" ? link(head, () => sort(at)) : head),
   );
   return el("table.data", el("thead", el("tr", cells)), body);
 }

@@ -3,18 +3,14 @@
 import { valueFilterButton } from "./detail.js";
 import { button, byId, el, inputById, link } from "./dom.js";
 import { estimateOf, insightsOf, percentOf, sampleNote } from "./insights.js";
-import { logPart } from "./logql.js";
+import { ALL, logPart } from "./logql.js";
 import { go, state, storage } from "./state.js";
-import { numberOf, shortOf, sizeOf } from "./time.js";
+import { shortOf } from "./time.js";
+import { amountsOf, graphOf, isMeasurement } from "./units.js";
 
-const VALUES_MAX = 6;
+export const VALUES_MAX = 6;
 const FIELDS_MAX = 300;
 const OPEN_VALUES_MAX = 20;
-const AMOUNTS = {
-  number: numberOf,
-  bytes: sizeOf,
-  duration: (s) => (s < 1 ? `${numberOf(s * 1e3)} ms` : `${numberOf(s)} s`),
-};
 const host = byId("fields");
 const filterInput = inputById("find-field");
 /** @type {SampledField[]} */
@@ -27,16 +23,22 @@ filterInput.addEventListener("input", filter);
  */
 export async function showFields(query, range, signal) {
   const limits = { limit: VALUES_MAX, field_limit: FIELDS_MAX };
-  const found = await insightsOf("fields", logPart(query), range, signal, limits);
-  shown = found.fields;
+  drawFields(await insightsOf("fields", logPart(query), range, signal, limits), query);
+}
+
+/** Draw the sampled fields of a query, which their buttons then extend. */
+export function drawFields(found, query, remark = "") {
+  shown = found.fields.slice(0, FIELDS_MAX);
   const opened = openedNames();
   const group = (title, isLabel) => {
     const own = shown.filter(({ source }) => (source === "label") === isLabel);
-    const rows = own.map((field) => fieldRow(field, opened.includes(field.name), found.sampled));
+    const rows = own.map((field) =>
+      fieldRow(field, opened.includes(field.name), () => valuesOf(field, query, found.sampled)),
+    );
     return rows.length ? [el("h2", title), ...rows] : [];
   };
   host.replaceChildren(
-    el("p.note.sample", sampleNote(found)),
+    el("p.note.sample", [remark, sampleNote(found)].filter(Boolean).join(" · ")),
     ...group("Labels", true),
     ...group("Fields", false),
   );
@@ -55,7 +57,7 @@ function openedNames() {
 }
 
 /** @param {SampledField} field */
-function fieldRow(field, isOpen, isSampled) {
+function fieldRow(field, isOpen, content) {
   const props = {
     class: "column",
     title: "Show as a column",
@@ -73,40 +75,41 @@ function fieldRow(field, isOpen, isSampled) {
     const others = openedNames().filter((each) => each !== field.name);
     storage.set("opened", row.open ? others : [...others, field.name]);
   });
-  row.addEventListener("toggle", () => row.append(valuesOf(field, isSampled)), { once: true });
+  row.addEventListener("toggle", () => row.append(content()), { once: true });
   return el("div.field", { "data-name": field.name }, row, column);
 }
 
 /** @param {SampledField} field */
-function valuesOf(field, isSampled) {
+function valuesOf(field, query, isSampled) {
   const bars = field.values.map(({ value, lines, share }) => {
     const bar = el("div.value", { title: `${value}\n${estimateOf(lines, isSampled)} lines` });
     bar.style.setProperty("--share", `${share * 100}%`);
     bar.append(
       el("b", value),
-      valueFilterButton(field, value, true),
-      valueFilterButton(field, value, false),
+      valueFilterButton(field, value, true, query),
+      valueFilterButton(field, value, false, query),
       el("span", percentOf(share, isSampled)),
     );
     return bar;
   });
-  const graph = (text, stat) =>
+  const graph = (text, isPercentiles) =>
     link(text, () =>
-      go({ view: "graph", query: logPart(state.query), by: `${field.name}|${field.source}`, stat }),
+      go({ query: query === ALL ? "" : logPart(query), ...graphOf(field, isPercentiles) }),
     );
+  const isMeasured = isMeasurement(field);
   const percentiles = Object.entries(field.percentiles ?? {}).map(([name, amount]) =>
-    el(
-      "div",
-      el("dt", name),
-      el("dd", isSampled && "~", (AMOUNTS[field.type] ?? numberOf)(amount)),
-    ),
+    el("div", el("dt", name), el("dd", isSampled && "~", amountsOf(field)(amount))),
   );
   const isNumeric = percentiles.length > 0;
   return el(
     "div.values",
     bars,
     isNumeric && el("dl.percentiles", percentiles),
-    el("p.graphs", graph("Graph values", ""), isNumeric && graph("Graph percentiles", field.type)),
+    el(
+      "p.graphs",
+      graph("Graph values", isMeasured),
+      isNumeric && graph(isMeasured ? "Count by value" : "Graph percentiles", !isMeasured),
+    ),
   );
 }
 

@@ -7,7 +7,8 @@ import { countsBy } from "./insights.js";
 import { isMetric, partsOf, withCondition, withMatcher, withParsers } from "./logql.js";
 import { filterButtons } from "./patterns.js";
 import { state } from "./state.js";
-import { durationOf } from "./time.js";
+import { counted, durationOf } from "./time.js";
+import { amountsOf } from "./units.js";
 
 const PERCENTILES = [50, 90, 99];
 const UNWRAPPED = { duration: "duration", bytes: "bytes" };
@@ -17,23 +18,32 @@ const UNWRAPPED = { duration: "duration", bytes: "bytes" };
  * @param {TimeRange} range
  */
 export async function drawGraph(host, query, range, signal) {
+  if (isMetric(query)) {
+    const { series, stats } = await pointsOf(query, range, signal);
+    const filtersOf = (labels) => legendFilters(query, labels, "");
+    drawChart(host, series, range, { shape: state.shape, filtersOf });
+    return stats;
+  }
   const [name = "detected_level", source = "metadata"] = state.by.split("|").filter(Boolean);
-  const isParsed = source !== "label" && source !== "metadata";
-  const lines = isMetric(query) || !isParsed ? query : withParsers(query);
-  const isPercentiles = Boolean(state.stat) && !isMetric(query);
-  const { series, stats, isPartial } = isMetric(query)
-    ? { ...(await pointsOf(query, range, signal)), isPartial: false }
-    : await (isPercentiles ? percentilesOf : countsBy)(lines, name, range, signal);
-  const filtersOf = isPercentiles
-    ? () => ""
-    : (labels) => legendFilters(lines, labels, source === "label" && name);
-  drawChart(host, series, range, { shape: state.shape, filtersOf });
+  const lines = source === "label" || source === "metadata" ? query : withParsers(query);
+  if (state.stat) return drawPercentiles(host, lines, name, range, signal);
+  return drawCounts(host, lines, { name, source }, range, signal);
+}
+
+async function drawCounts(host, query, { name, source }, range, signal) {
+  const { series, stats, isPartial } = await countsBy(query, name, range, signal);
+  const lacking = series.filter(({ labels }) => state.by && !labels[name]);
+  const shown = series.filter((each) => !lacking.includes(each));
+  const filtersOf = (labels) => legendFilters(query, labels, source === "label" && name);
+  drawChart(host, shown, range, { shape: state.shape, filtersOf });
+  const count = lacking.flatMap(({ points }) => points).reduce((sum, [, lines]) => sum + lines, 0);
+  if (count) host.append(el("p.note", `Left out: ${counted(count, "line")} without ${name}.`));
   if (isPartial)
     host.append(el("p.note", `${name} has too many values; these are the most frequent.`));
   return stats;
 }
 
-async function percentilesOf(query, name, range, signal) {
+async function drawPercentiles(host, query, name, range, signal) {
   const value = UNWRAPPED[state.stat] ? `${UNWRAPPED[state.stat]}(${name})` : name;
   const samples = `${query} | unwrap ${value} | __error__="" [${durationOf(range.stepMs)}]`;
   const ends = { ...range, fromMs: range.fromMs + range.stepMs };
@@ -43,9 +53,15 @@ async function percentilesOf(query, name, range, signal) {
     ),
   );
   const series = results.flatMap((result, at) =>
-    result.series.map(({ points }) => ({ labels: { [name]: `p${PERCENTILES[at]}` }, points })),
+    result.series.map(({ points }) => ({ name: `p${PERCENTILES[at]}`, labels: {}, points })),
   );
-  return { series, stats: results[0].stats, isPartial: false };
+  // Never as bars, because those are stacked.
+  drawChart(host, series, range, { amountOf: amountsOf({ name, type: state.stat }) });
+  if (series.length)
+    host.append(
+      el("p.note", `Percentiles of the lines with ${name}, for each ${durationOf(range.stepMs)}.`),
+    );
+  return results[0].stats;
 }
 
 /** Return the + and − buttons that include or exclude the log lines of one series. */

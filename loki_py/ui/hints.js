@@ -1,8 +1,9 @@
 /** Hints for queries that fail or return nothing. */
 
 import { linesOf, request, requestLoki } from "./api.js";
+import { diagnose } from "./diagnosis.js";
 import { byId, el, link } from "./dom.js";
-import { ALL } from "./logql.js";
+import { ALL, isMetric, logPart, partsOf, tokensOf } from "./logql.js";
 import { refusalsHint } from "./refusals.js";
 import { go, state } from "./state.js";
 import { currentTenant, drawOtherTenants } from "./tenants.js";
@@ -55,24 +56,33 @@ async function olderWindow(signal) {
   return null;
 }
 
-/** Explain an empty result: the store is empty, or the lines are elsewhere or were refused.
+/** Explain an empty result: a condition removes all lines, or they are elsewhere or were refused.
  * @param {HTMLElement} host
  */
-export async function explainEmptyResult(host, query, { fromMs }, refresh, signal) {
+export async function explainEmptyResult(host, query, range, refresh, signal) {
   const refused = el("div");
-  refusalsHint(fromMs, signal).then(
+  refusalsHint(range.fromMs, signal).then(
     (hint) => refused.append(hint),
     () => {},
   );
   const all = query !== ALL && link("Show all lines", () => go({ query: "" }));
+  const reason = el("div.reason");
   const drawEmpty = () =>
     host.replaceChildren(
       el("h2", "No lines here"),
       el("p", "Nothing in this range matches the query. ", all),
+      reason,
       /\b(and|or|not) /i.test(state.search) ? el("p", OPERATORS_HINT) : "",
       refused,
     );
+  if (!readsOneRange(query)) return host.replaceChildren(el("h2", "No values here"));
   drawEmpty();
+  const { parts = [], isMistake, hasLines: isGraphEmpty } = await diagnose(query, range, signal);
+  const why = isMetric(query) ? "the expression gives no value" : "the field has no number";
+  if (isGraphEmpty)
+    return host.replaceChildren(el("h2", "No values here"), el("p", `Lines match, but ${why}.`));
+  reason.append(...parts);
+  if (isMetric(query) && parts.length) return;
   const recent = windowOf(0);
   const { view } = document.body.dataset;
   let window = recent;
@@ -97,14 +107,26 @@ export async function explainEmptyResult(host, query, { fromMs }, refresh, signa
     document.body.dataset.view = view;
     drawEmpty();
   }
-  const { entries } = await linesOf(query, { ...window, limit: 1, isNewestFirst: true }, signal);
+  const { entries } = await linesOf(
+    logPart(query),
+    { ...window, limit: 1, isNewestFirst: true },
+    signal,
+  );
   const ms = msOf(entries[0]?.ns ?? window.end);
   const goToTime = () =>
     go({ from: String(ms - (entries.length ? 18e5 : WINDOW_MS)), to: String(ms + 6e4) });
   const timeLink = link(`${dayOf(ms)} ${clockOf(ms)}`, goToTime);
   if (entries.length) host.append(el("p", "The newest line that matches is from ", timeLink, "."));
-  else if (window === recent) host.append(el("p", "There was nothing in the last 30 days either."));
-  else host.append(el("p", "The newest lines of this store are older than ", timeLink, "."));
+  else if (window !== recent)
+    host.append(el("p", "The newest lines of this store are older than ", timeLink, "."));
+  // After a mistaken field, this would read like an all-clear.
+  else if (!isMistake) host.append(el("p", "No line of the last 30 days matches either."));
+}
+
+function readsOneRange(query) {
+  const texts = tokensOf(query).map(({ text }) => text);
+  const hasOffset = texts.includes("offset") && isMetric(query);
+  return partsOf(query) && !hasOffset && texts.indexOf("{") === texts.lastIndexOf("{");
 }
 
 /** Repeat an action until the signal aborts; after a failure, the next turn tries again. */

@@ -25,8 +25,8 @@ export async function logIn() {
       problem = error.status === 401 ? MESSAGES.wrong : error.message;
     }
   }
-  byId("tenant").hidden = !session.needs_tenant;
   if (session.needs_tenant) await settleTenant(session, sent);
+  byId("tenant").hidden = !session.needs_tenant;
   if (state.tenant !== sent) session = await request("session"); // selectors depend on it
   showSelectors(session.selectors);
   return session;

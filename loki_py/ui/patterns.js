@@ -1,7 +1,7 @@
 /** The patterns view: the line count of each pattern, in total and over time. */
 
 import { sparkOf } from "./chart.js";
-import { el, link, tableOf } from "./dom.js";
+import { el, link, spoken, tableOf } from "./dom.js";
 import { estimateOf, insightsOf, percentOf, sampleNote } from "./insights.js";
 import { levelOf } from "./levels.js";
 import { withStage } from "./logql.js";
@@ -29,11 +29,11 @@ export async function drawPatterns(host, query, range, signal) {
       filterButtons("this pattern", withStage(query, filter), withStage(query, exclude)),
     ],
   );
-  const table = el("div.patterns", tableOf(["pattern", "lines", "share", "", ""], rows));
-  host.replaceChildren(
-    rows.length ? table : el("h2", "No lines here"),
-    el("p.note", sampleNote(found)),
+  const table = el(
+    "div.patterns",
+    tableOf(["pattern", "lines", "share", spoken("over time"), spoken("filters")], rows),
   );
+  host.replaceChildren(...(rows.length ? [table, el("p.note", sampleNote(found))] : []));
   return rows.length;
 }
 

@@ -3,7 +3,7 @@
 import { pointsOf, request, requestLoki, totalOf } from "./api.js";
 import { nameOf, sparkOf } from "./chart.js";
 import { selectorOf } from "./detail.js";
-import { el, link, showToast, tableOf } from "./dom.js";
+import { el, link, showToast, spoken, tableOf } from "./dom.js";
 import { percentOf } from "./insights.js";
 import { ALL, withMatcher } from "./logql.js";
 import { offerFor } from "./partial.js";
@@ -116,7 +116,7 @@ async function volumes({ fromMs, toMs, stepMs }, signal) {
     const open = link(nameOf(metric), () => go({ view: "lines", query: selectorOf(metric) }));
     return [open, spark, sizeOf(bytes), `${sizeOf(bytes / ((toMs - fromMs) / 1e3))}/s`];
   });
-  return tableOr("No lines in this range", ["stream", "", "bytes", "rate"], rows);
+  return tableOr("No lines in this range", ["stream", spoken("over time"), "bytes", "rate"], rows);
 }
 
 async function labels({ fromMs, toMs }, signal) {
@@ -154,7 +154,7 @@ async function disk(_, signal) {
   const rows = [...text.matchAll(/^(loki_\w+) (\S+)$/gm)]
     .filter(([, name]) => name in names)
     .map(([, name, value]) => [names[name], sizeOf(Number(value))]);
-  return tableOr("This process has no ingester.", ["", "bytes"], rows);
+  return tableOr("This process has no ingester.", ["data", "bytes"], rows);
 }
 
 async function compactor(_, signal) {
@@ -187,7 +187,7 @@ async function rules(_, signal, redraw) {
     rule.lastError || rule.health,
     rule.namespace === NAMESPACE && link("remove", () => removeAlert(rule.group)),
   ]);
-  return tableOr("No rules", ["rule", "group", "state", "health", ""], rows);
+  return tableOr("No rules", ["rule", "group", "state", "health", spoken("actions")], rows);
 }
 
 async function alerts(_, signal) {
@@ -222,7 +222,7 @@ async function deletes(range, signal, redraw) {
   const begin = link("Delete what this query finds…", () => remove(query, range, redraw), {
     id: "delete",
   });
-  const table = tableOr("No delete requests", ["query", "range", "state", ""], rows);
+  const table = tableOr("No delete requests", ["query", "range", "state", spoken("actions")], rows);
   return [table, el("p", begin, " ", el("code", query))];
 }
 

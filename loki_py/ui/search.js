@@ -20,11 +20,13 @@ import { parseSearch, termsOf } from "./terms.js";
 const LEVEL = { name: "detected_level", source: "metadata" };
 const NUMBER = /^-?\d+(\.\d+)?$/;
 /** The forms of a number, a duration and a size. */
-const QUANTITIES = [
+export const QUANTITIES = [
   String.raw`-?\d+(\.\d+)?(e[-+]?\d+)?`,
   String.raw`(\d+(\.\d+)?(ns|us|µs|ms|s|m|h))+`,
   String.raw`\d+(\.\d+)? ?(([kKMGT]i?)?B)?`,
 ];
+/** What stands between a name and its value, in JSON or in logfmt. */
+export const PAIR_SIGN = String.raw`"?\s*[:=]\s*"?`;
 const SELECTOR = /\{\s*([A-Za-z_]\w*\s*(=|!=|=~|!~)|\}|$)/;
 const AGGREGATION =
   /^(\w+_over_time|(bytes_)?rate(_counter)?|sum|avg|min|max|count|std(dev|var)|(approx_)?topk|bottomk|sort(_desc)?|label_replace|vector|variants)\s*(\(|(by|without)\s*\()/i;
@@ -183,7 +185,7 @@ function regexOf({ text, name, op, value }) {
   // Match `name:value` as JSON or logfmt text. Field names are known only from a sample of lines,
   // so `name` may be a rare field that the sample missed.
   const isPair = op === ":" || op === "=";
-  return isPair ? `${escaped(name)}"?\\s*[:=]\\s*"?${escaped(value)}` : escaped(text);
+  return isPair ? escaped(name) + PAIR_SIGN + escaped(value) : escaped(text);
 }
 
 /** Return the filter for lines with any of the terms, or without a single negated term. */

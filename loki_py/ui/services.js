@@ -1,6 +1,6 @@
 /** The services overview: each service's line and error counts over time. */
 
-import { el, link, svg, tableOf } from "./dom.js";
+import { el, link, spoken, svg, tableOf } from "./dom.js";
 import { countsBy } from "./insights.js";
 import { levelFilter } from "./levels.js";
 import { withMatcher, withStage } from "./logql.js";
@@ -19,6 +19,7 @@ export async function drawServices(host, query, range, signal) {
   const [all, failed] = await Promise.all(
     [query, onlyErrors(query)].map((lines) => countsBy(lines, "service_name", range, signal)),
   );
+  if (!all.series.length) return host.replaceChildren();
   const errorBars = barsByService(failed.series, range);
   const services = [...barsByService(all.series, range)].map(([name, lines]) => ({
     name,
@@ -37,7 +38,7 @@ export async function drawServices(host, query, range, signal) {
       sumOf(errors) ? show(countOf(sumOf(errors)), onlyErrors(own), `Errors of ${name}`) : "0",
     ];
   });
-  const table = tableOf(["service", "", "lines", "errors"], rows);
+  const table = tableOf(["service", spoken("over time"), "lines", "errors"], rows);
   const note = all.isPartial && el("p.note", `Only the ${rows.length} busiest services`);
   host.replaceChildren(el("div.overview", table, note));
 }

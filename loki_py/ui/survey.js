@@ -245,7 +245,7 @@ function costTable({ summary, skipped = {}, cache = null }) {
     }
   }
   return tableOf(
-    ["", "number"],
+    ["measure", "number"],
     rows.map(([name, count]) => [name, countOf(count)]),
   );
 }

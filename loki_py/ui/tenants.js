@@ -19,7 +19,8 @@ export async function settleTenant(session, sent) {
   const adopt = (tenant) => go({ tenant }, { replace: true, isQuiet: true });
   // A proxy may set the tenant, whichever one the page has sent.
   if (session.tenant && session.tenant !== sent) adopt(session.tenant);
-  while (!currentTenant(session)) adopt((await tenantsOf(session))[0] ?? (await askForTenant()));
+  while (!currentTenant(session))
+    adopt((await tenantsOf(session))[0] ?? (await askForTenant(session)));
   byId("tenant").replaceChildren("tenant ", el("b", currentTenant(session)), " ▾");
   byId("tenant").onclick = () => chooseTenant(session);
 }
@@ -45,9 +46,15 @@ async function tenantsOf(session) {
   return [...new Set([...named, ...data])];
 }
 
-async function askForTenant() {
+async function askForTenant(session) {
   const name = el("input", { required: true, "aria-label": "Tenant" });
-  await openDialog("Which tenant?", el("p", name), [["enter", "Show its logs"]]);
+  const why = session.needs_token
+    ? "No tenant that you may read in full has lines yet."
+    : "This store does not list its tenants, because it has no tokens to tell who may see them.";
+  const advice = ["Enter the name that your agents send as ", el("code", "X-Scope-OrgID"), "."];
+  await openDialog("Which tenant?", el("div", el("p", why), el("p", advice), name), [
+    ["enter", "Show its logs"],
+  ]);
   return name.value.trim();
 }
 

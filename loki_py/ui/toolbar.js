@@ -19,6 +19,9 @@ const TABS = {
 export function drawToolbar(view, query, onBack) {
   const tools = el("span", { id: "tools" }, toolsOf(view, query));
   byId("tabs").replaceChildren(...tabsOf(view, query, onBack), el("span.gap"), tools);
+  // On a phone the bar scrolls. `scrollIntoView` would move the start of the tab order.
+  const [bar, tab] = [byId("tabs"), byId(`tab-${view}`)];
+  if (tab) bar.scrollLeft += tab.getBoundingClientRect().right - bar.getBoundingClientRect().right;
 }
 
 function tabsOf(view, query, onBack) {
@@ -50,10 +53,11 @@ function toolsOf(view, query) {
   if (view === "context") return [...displayToggles, button("More lines", null, { id: "widen" })];
   if (view === "trace") return displayToggles;
   if (view === "graph") {
-    const countBy = ({ name, source }) => go({ by: `${name}|${source}`, stat: "" });
+    const graph = async (field) => go((await import("./units.js")).graphOf(field));
     const label = `${state.stat ? "percentiles of" : "by"} ${state.by.split("|")[0] || "level"} ▾`;
-    const by = button(label, () => chooseField(by, query, countBy));
-    return [!isMetric(query) && by, toggle("Bars", "shape", "bars", "lines")];
+    const by = button(label, () => chooseField(by, query, graph));
+    const bars = toggle("Bars", "shape", "bars", "lines");
+    return isMetric(query) ? [bars] : [by, !state.stat && bars];
   }
   if (!["lines", "table"].includes(view) || isMetric(query)) return [];
   const download = async ({ currentTarget: anchor }) =>

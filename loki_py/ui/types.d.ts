@@ -32,6 +32,8 @@ interface Page {
 }
 
 interface Series {
+  /** Shown instead of the labels. */
+  name?: string;
   labels: Labels;
   points: [ms: number, value: number][];
 }
@@ -45,10 +47,31 @@ interface Field {
 /** A field as `insights/fields` describes it. */
 interface SampledField extends Field {
   type: "string" | "number" | "duration" | "bytes";
+  /** The parsers that the query lacks for this field, and the same as LogQL. */
+  parsers: string[];
+  stages: string;
   lines: number;
   distinct: number;
   percentiles: Record<string, number> | null;
   values: { value: string; lines: number; share: number }[];
+}
+
+/** A matcher, or a stage with those that support it; `text` is what users see. */
+interface Condition {
+  start: number;
+  end: number;
+  text: string;
+  isMatcher: boolean;
+  tests: FieldTest[];
+}
+
+/** A comparison in a condition. The operator `:` stands for a pair that is searched as text. */
+interface FieldTest {
+  start: number;
+  end: number;
+  name: string;
+  op: string;
+  value: string;
 }
 
 /** A part of a search: a group, which has `join` and `children`, or a term. */

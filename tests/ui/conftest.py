@@ -69,14 +69,14 @@ def search(page, text):
     page.keyboard.press("Enter")
 
 
-def serious_violations(page):
-    """Return what axe finds serious or critical, in light and in dark mode."""
+def violations(page):
+    """Return all that axe finds, also by WCAG 2.2, in light and in dark mode."""
     require("npm")
     expect(page.locator("#run")).to_have_text("Run")
     if not page.evaluate("'axe' in window"):
         page.evaluate(AXE.read_text())
-    found = []
-    for scheme, options in (("dark", {"runOnly": "color-contrast"}), ("light", {})):
+    found, sizes = [], {"rules": {"target-size": {"enabled": True}}}
+    for scheme, options in (("dark", {"runOnly": "color-contrast"}), ("light", sizes)):
         page.emulate_media(color_scheme=scheme)
         options |= {"resultTypes": ["violations"], "preload": False}
         found += [
@@ -84,7 +84,6 @@ def serious_violations(page):
             for rule in page.evaluate(
                 "async o => (await axe.run(o)).violations", options
             )
-            if rule["impact"] in {"serious", "critical"}
         ]
     return found
 

@@ -12,7 +12,7 @@ from urllib.error import HTTPError
 
 import pytest
 from playwright.sync_api import expect
-from ui.conftest import Reader, push, query_in, search, serious_violations, state_of
+from ui.conftest import Reader, push, query_in, search, state_of, violations
 
 from bench.support.server import Server
 
@@ -248,7 +248,7 @@ def test_shared_view_opens_without_the_storage_of_the_browser(open_page):
     page.keyboard.press("Enter")
     shared = page.get_by_role("region", name="Shared with the tenant")
     expect(shared).to_contain_text("timeouts")
-    assert serious_violations(page) == []
+    assert violations(page) == []
 
     page.evaluate("localStorage.clear()")
     page = open_page()
@@ -362,7 +362,7 @@ def test_admin_view_begins_with_problems_as_text_and_draws_the_ring(open_page, s
         expect(ring.locator(".away")).to_have_text(
             "<i>b</i>: down, 25 % of the streams"
         )
-        assert serious_violations(page) == []
+        assert violations(page) == []
     finally:
         page.unroute("**/status")
 
@@ -401,7 +401,7 @@ def test_admin_view_lists_usage_and_counts_lines_before_a_delete(open_page, stor
     ):
         usage = page.get_by_role("region", name=f"Storage by {name}")
         expect(usage).to_contain_text(re.compile(row))
-    assert serious_violations(page) == []
+    assert violations(page) == []
     streams = page.get_by_role("region", name="Largest streams")
     expect(streams).to_contain_text("app=shop")
     expect(page.get_by_role("region", name="Status")).to_contain_text("No problems")
@@ -418,7 +418,7 @@ def test_ui_is_readable_in_light_and_dark_mode_and_on_phones(open_page):
     page = open_page(query=TIMEOUTS)
     page.locator(".row .head").nth(1).click()
     expect(page.locator(".field .value").first).to_be_visible()
-    assert serious_violations(page) == []
+    assert violations(page) == []
 
     size = page.viewport_size
     page.set_viewport_size({"width": 400, "height": 800})
@@ -428,17 +428,18 @@ def test_ui_is_readable_in_light_and_dark_mode_and_on_phones(open_page):
             "() => document.querySelector('.row .head p')?.offsetWidth > 350"
         )
         expect(page.locator(".row").first).to_be_visible()
+        assert violations(page) == []
     finally:
         page.set_viewport_size(size)
 
 
-def test_other_views_have_no_serious_accessibility_violation(open_page):
+def test_other_views_have_no_accessibility_violation(open_page):
     page = open_page(
         query=SHOP, view="patterns", **{"from": "now-25m", "to": "now-15m"}
     )
-    for tab in ("patterns", "changes", "services", "graph"):
+    for tab in ("patterns", "changes", "services", "graph", "table"):
         page.locator(f"#tab-{tab}").click()
-        assert serious_violations(page) == [], tab
+        assert violations(page) == [], tab
 
 
 @pytest.mark.parametrize("keys", [("Tab", "Enter"), ("/", "End", "ArrowDown")])
@@ -607,10 +608,10 @@ def test_numeric_fields_have_percentiles(open_page):
     field.locator("summary").click()
     expect(field.locator(".percentiles")).to_contain_text(re.compile(r"p50~?\d\d.* ms"))
 
-    field.get_by_role("button", name="Graph percentiles").click()
+    field.get_by_role("button", name="Graph values").click()
 
     legend = page.locator("#view td:first-child")
-    expect(legend).to_have_text(["duration=p99", "duration=p90", "duration=p50"])
+    expect(legend).to_have_text(["p99", "p90", "p50"])
 
 
 def test_table_sorts_durations_numerically(open_page):

@@ -7,7 +7,7 @@ import time
 import pytest
 from fakes.http_receiver import HttpReceiver
 from playwright.sync_api import expect
-from ui.conftest import push, search, serious_violations
+from ui.conftest import push, search, violations
 
 from bench.support.server import Server
 
@@ -55,7 +55,7 @@ def test_search_becomes_an_alert_that_fires_and_resolves(open_page, store, webho
     expect(page.locator(".trial")).to_contain_text("would have fired 2 times")
     page.get_by_label("Threshold").fill("5")
     expect(page.locator(".trial")).to_contain_text("would have fired 1 time.")
-    assert serious_violations(page) == []
+    assert violations(page) == []
     page.get_by_label("per service").check()
     page.get_by_label("Notify").select_option("team")
     page.get_by_label("Name", exact=True).fill(NAME)

@@ -4,7 +4,7 @@ import re
 
 import pytest
 from playwright.sync_api import expect
-from ui.conftest import serious_violations
+from ui.conftest import violations
 
 from loki_py.api.http.partial import ADVICE
 
@@ -38,7 +38,7 @@ def test_what_is_there_is_shown_on_request_and_marked(open_page, page):
 
     expect(notice).to_contain_text("Partial result: n4 and n5 are absent")
     expect(page.locator(".row").first).to_be_visible()
-    assert serious_violations(page) == []
+    assert violations(page) == []
     assert "partial" not in page.url
     page.get_by_role("button", name="Download").click()
     with page.expect_download() as download:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from playwright.sync_api import expect
-from ui.conftest import push, search, serious_violations, state_of
+from ui.conftest import push, search, state_of, violations
 
 from bench.support.server import Server
 from loki_py.model.levels import ERROR_LEVELS
@@ -168,7 +168,7 @@ def test_trace_has_the_lines_of_all_services_wherever_its_id_is(open_page, store
     page.get_by_role("button", name="Same trace").click()
     expect(services).to_have_text(["web", "seats", "job"])
     expect(page.locator("#timeline li").nth(1)).to_have_text("seatserror +1 ms")
-    assert serious_violations(page) == []
+    assert violations(page) == []
     page.get_by_role("button", name="Back").click()
     expect(services).to_have_text(["web"])
 

@@ -15,7 +15,7 @@ import pytest
 from fakes.nginx_server import running_nginx
 from fakes.oidc_provider import CLIENT_ID, CLIENT_SECRET, OidcProvider
 from playwright.sync_api import expect
-from ui.conftest import Reader, push, search, serious_violations, state_of
+from ui.conftest import Reader, push, search, state_of, violations
 
 from bench.support.server import Server
 from launcher.ports import free_port
@@ -121,7 +121,7 @@ def test_user_with_200_roles_returns_to_the_link_and_sees_only_their_streams(rea
     assert state_of(page) == link | {"tenant": "prod"}
     expect(page.locator("#fields")).to_contain_text("team")
     expect(page.locator("#alert")).to_be_hidden()
-    assert serious_violations(page) == []
+    assert violations(page) == []
     search(page, "paid")
     for tab in ("Patterns", "Table"):
         page.locator("#tabs").get_by_text(tab).click()

@@ -4,7 +4,7 @@ import contextlib
 import time
 
 from playwright.sync_api import expect
-from ui.conftest import Reader, push, serious_violations
+from ui.conftest import Reader, push, violations
 
 from bench.support.server import Server
 
@@ -28,7 +28,7 @@ def test_default_tenant_opens_at_once_and_unflushed_tenants_are_offered(browser)
         push_for(server, "team-a")
         offered = page.locator("#view").get_by_role("button", name="team-a")
         expect(offered).to_be_visible()
-        assert serious_violations(page) == []
+        assert violations(page) == []
         offered.click()
         expect(page.locator(".row")).to_contain_text("of 'team-a'")
 
@@ -43,6 +43,7 @@ def test_default_tenant_opens_at_once_and_unflushed_tenants_are_offered(browser)
         reader.open(tenant="long-name-" * 9)
         expect(page.locator("#tenant")).to_contain_text("long-name")
         expect(page.locator("#more")).to_be_in_viewport(ratio=1)
+        assert page.locator("#range").evaluate("e => e.scrollWidth <= e.clientWidth")
 
         page.locator("#tenant").click()
         page.get_by_role("searchbox", name="Tenant").fill("it's")
@@ -52,3 +53,25 @@ def test_default_tenant_opens_at_once_and_unflushed_tenants_are_offered(browser)
         reader.open(tenant="日本")
         expect(page.locator("body")).to_contain_text("unsupported character '日'")
         expect(page.locator("#tenant")).to_have_text("tenant 日本 ▾")
+
+
+def test_question_for_the_tenant_says_what_to_enter_and_shows_no_errors(browser):
+    with (
+        Server({"auth_enabled": "true"}) as server,
+        contextlib.closing(Reader(browser, server)) as reader,
+    ):
+        server.start()
+        push_for(server, "team-a")
+        held = []
+        reader.page.route("**/insights/patterns?*", lambda route, _: held.append(route))
+        page = reader.open(view="patterns")
+        expect(page.locator("#counts .refused")).to_be_visible()
+
+        held[0].continue_()
+        page.unroute_all()
+
+        expect(page.get_by_role("dialog")).to_contain_text("X-Scope-OrgID")
+        expect(page.locator(".refused")).to_have_count(0)
+        page.get_by_role("textbox", name="Tenant").fill("team-a")
+        page.keyboard.press("Enter")
+        expect(page.locator(".patterns")).to_contain_text("of 'team-a'")
