@@ -221,7 +221,7 @@ def test_repository_has_only_the_known_folders():
 
     assert {path.partition("/")[0] for path in paths.splitlines() if "/" in path} == {
         ".ci", ".github", "bench", "config", "deploy", "docs", "helm", "launcher",
-        "loki_py", "scripts", "tests",
+        "loki_py", "python-client", "scripts", "tests",
     }  # fmt: skip
 
 

@@ -3,7 +3,6 @@
 Retrying a push is safe, because the store drops duplicates.
 """
 
-import base64
 import os
 import random
 import re
@@ -17,7 +16,13 @@ from urllib.parse import SplitResult, unquote, urlencode, urlsplit
 
 import urllib3
 
-from loki_py.client.pools import accept_unverified, cause_of, close_pools, new_manager
+from loki_py.client.pools import (
+    accept_unverified,
+    basic_auth,
+    cause_of,
+    close_pools,
+    new_manager,
+)
 from loki_py.errors import LokiError
 
 BACKOFF_S_MIN = 0.5
@@ -147,7 +152,7 @@ class Server:
         if self.token is not None:
             headers[self.auth_header] = f"Bearer {self.token}"
         elif self.auth is not None:
-            headers[self.auth_header] = _basic(*self.auth)
+            headers[self.auth_header] = basic_auth(":".join(self.auth))
         return {**headers, **self.headers}
 
     def tls(self) -> ssl.SSLContext | None:
@@ -294,7 +299,7 @@ class Connections:
             # After a fork, drop the parent's sockets; processes must not share them.
             self._manager, self._pid = None, os.getpid()
 
-        def exchange() -> urllib3.BaseHTTPResponse:
+        def exchange() -> "urllib3.BaseHTTPResponse":
             manager = self._manager = self._manager or self._new_manager()
             return manager.urlopen(
                 method,
@@ -326,11 +331,14 @@ class Connections:
         server = self.server
         if not server.verify_tls:
             accept_unverified(server.parts.hostname or "")
+        # urllib3 1 rejects this option without TLS, even if it is None.
+        name = {"server_hostname": server.tls_name} if server.tls_name else {}
         return new_manager(
             server.proxy or "",
+            proxy_headers=None,
             maxsize=IDLE_CONNECTIONS_MAX,
             ssl_context=server.tls(),
-            server_hostname=server.tls_name,
+            **name,
         )
 
 
@@ -339,10 +347,6 @@ def _with_escaped_dots(path: str) -> str:
     route, mark, query = path.partition("?")
     parts = ("%2E" * len(p) if p in {".", ".."} else p for p in route.split("/"))
     return "/".join(parts) + mark + query
-
-
-def _basic(user: str, password: str) -> str:
-    return "Basic " + base64.b64encode(f"{user}:{password}".encode()).decode()
 
 
 def path_of(path: str, params: Params) -> str:

@@ -1,5 +1,6 @@
 """urllib3's connection pools, as the client and the ruler use them."""
 
+import base64
 import logging
 import re
 import warnings
@@ -33,12 +34,14 @@ def new_manager(
         raise ValueError("the proxy has no valid URL") from None  # hide its password
     headers = dict(proxy_headers or {})
     if address.auth:
-        headers |= urllib3.make_headers(
-            proxy_basic_auth=unquote(address.auth),
-            proxy_basic_auth_encoding="utf-8",
-        )
+        headers["proxy-authorization"] = basic_auth(unquote(address.auth))
     bare = address._replace(auth=None).url
     return urllib3.ProxyManager(bare, proxy_headers=headers, **options)
+
+
+def basic_auth(credentials: str) -> str:
+    """Return the value of an authorization header for `user:password`."""
+    return "Basic " + base64.b64encode(credentials.encode()).decode()
 
 
 def close_pools(manager: urllib3.PoolManager) -> None:

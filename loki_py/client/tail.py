@@ -7,12 +7,13 @@ that were already returned. So no entry is missing and none is repeated.
 
 import asyncio
 import contextlib
+import inspect
 import time
 from collections import Counter, deque
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple, Self
+from typing import TYPE_CHECKING, Any, NamedTuple, Self
 from urllib.parse import urlencode
 
 from loki_py.client.answers import (
@@ -267,15 +268,21 @@ class Tail:
         from websockets import exceptions  # noqa: PLC0415
         from websockets.asyncio.client import connect  # noqa: PLC0415
 
+        # Since version 15, websockets takes the environment's proxy unless given None.
+        options: dict[str, Any] = {}
+        if "proxy" in inspect.signature(connect).parameters:
+            options["proxy"] = self._server.proxy
+        elif self._server.proxy:
+            raise ImportError("a tail through a proxy needs websockets 15 or newer")
         try:
             return await connect(
                 self._url(),
                 additional_headers=self._server.sent_headers() | CATEGORIZED,
                 user_agent_header=None,
                 ssl=self._server.tls(),
-                proxy=self._server.proxy,
                 max_size=FRAME_BYTES_MAX,
                 open_timeout=self._server.timeout_s,
+                **options,
             )
         except exceptions.InvalidStatus as error:
             status, body = error.response.status_code, error.response.body
