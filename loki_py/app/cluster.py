@@ -102,7 +102,10 @@ class Cluster:
             )
 
     def checks(self) -> list[ReadinessCheck]:
-        checks: list[ReadinessCheck] = [self.rings.ingesters.reason_not_ready]
+        checks: list[ReadinessCheck] = [
+            self.rings.ingesters.reason_not_ready,
+            self.rings.heartbeats.reason_not_ready,
+        ]
         if self.membership is not None:
             checks.append(self.membership.reason_not_ready)
             checks.append(self.proofs.reporter.reason_not_ready)

@@ -57,11 +57,6 @@ def proofs_of(base: Base, rings: ProcessRings, pool: IngesterPool) -> Proofs:
         ingesters=rings.ingesters,
         processes=rings.processes.watcher,
         compactors=rings.compactors.watcher,
-        others=[
-            rings.distributors.watcher,
-            rings.queriers.watcher,
-            rings.rulers.watcher,
-        ],
         heartbeats=rings.heartbeats,
         identity=rings.identity,
         misconfigurations=reporter.misconfigurations,

@@ -4,7 +4,7 @@ Every process advertises these versions in the rings, so that a writer can choos
 version that its readers support
 (docs/decisions/0019-writers-wait-for-their-readers.md).
 Only gRPC calls choose a version. The other formats must stay at the versions that they
-had in release 0.1.0, which a test enforces, unless that release never reads them.
+had in the previous release, which a test enforces, unless it never reads them.
 """
 
 from collections.abc import Mapping

@@ -181,8 +181,7 @@ class WiredWorker:
         source_of = partial(MainSource, calls, self._references, executor)
 
         def queriers() -> list[RelayedPeer]:
-            listed = base.mirror.received[QUERIERS].items()
-            return [RelayedPeer(calls, name, applies) for name, applies in listed]
+            return [RelayedPeer(calls, name) for name in base.mirror.received[QUERIERS]]
 
         own_id = base.mirror.received[OWN_QUERIER]
         return Ingesters(

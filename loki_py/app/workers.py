@@ -31,7 +31,7 @@ from loki_py.workers.requests import RequestCalls
 from loki_py.workers.tails import FeedCalls
 
 IS_RUNNING, QUERIERS, OWN_QUERIER = "is running", "queriers", "own querier"
-"""Names in the mirror. The other queriers map to `Peer.applies_restrictions`."""
+"""Names in the mirror."""
 
 
 def with_pool(base: Base) -> Base:
@@ -64,11 +64,11 @@ def serve_workers(
     assert pool is not None
     reads = _read_calls_of(base, pool, ingesters)
 
-    def queriers() -> dict[str, bool]:
+    def queriers() -> list[str]:
         shards = ingesters.shards if process.lifecycle.is_running else None
         peers = shards.peers() if shards and "querier" in base.roles else ()
         reads.peers.update((each.instance_id, each) for each in peers)
-        return {each.instance_id: each.applies_restrictions for each in peers}
+        return [each.instance_id for each in peers]
 
     mirror_settings(base, process.log_level)
     base.mirror.add(IS_RUNNING, lambda: process.lifecycle.is_running)

@@ -15,7 +15,6 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Conditions
 from loki_py.model.pattern_rows import NO_ROWS, PatternRows
 from loki_py.model.selector_index import Followed
-from loki_py.ring.desc import InstanceDesc
 from loki_py.scan.digests import NO_KEYS, Keys
 from loki_py.scan.fragments import Fragment
 from loki_py.scan.range_digests import NO_DIGESTS, RangeDigests
@@ -27,18 +26,8 @@ T_co = TypeVar("T_co", covariant=True)
 CALLS = "calls"
 """The name under which a ring entry advertises its version of the gRPC protocol."""
 
-GROUPS_VERSION = 4
-"""The version that added groups, shards, load reports, call streams and the status."""
-
-RESTRICTIONS_VERSION = 5
-"""The version that added access by label. Earlier ones would ignore restrictions."""
-
 POLLS_VERSION = 6
 """The version that added `Follow` and `Poll` for tails, and `Labels`."""
-
-
-def supports_groups(instance: InstanceDesc) -> bool:
-    return instance.reads.get(CALLS, 1) >= GROUPS_VERSION
 
 
 class InstanceLost(Unavailable):

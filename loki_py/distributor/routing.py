@@ -6,7 +6,7 @@ from typing import NamedTuple
 import numpy as np
 
 from loki_py.base.runtime.generations import GenerationCache
-from loki_py.cluster.protocols import TenantShards, supports_groups
+from loki_py.cluster.protocols import TenantShards
 from loki_py.config.limits import Overrides
 from loki_py.distributor.busy_streams import BusyStreams
 from loki_py.distributor.stream_sets import StreamSet, set_of_mask, set_of_range
@@ -44,14 +44,12 @@ class Router:
         self._tokens = GenerationCache[tuple[str, str], int](TOKENS_MAX)
         self._ring: ReplicaTable | None = None
         self._instances: Mapping[str, InstanceDesc] = {}
-        self._uses_shards = False
 
     def shard_of(
         self, ring: ReplicaTable, tenant: str, size: int | None = None
     ) -> ReplicaTable:
         """Return a tenant's shard; by default of the size that its live pushes use."""
         if size is None:
-            self._use(ring)
             size = self._size_of(tenant, PushKind.LIVE, ring.replication_factor)
         return self._shards.shard_at(ring, self._loads.token_of(tenant), size)
 
@@ -59,9 +57,6 @@ class Router:
         if ring is not self._ring:
             self._ring = ring
             self._instances = {each.instance_id: each for each in ring.instances}
-            # An ingester of an earlier release would allow a tenant only the share of
-            # the stream limit that it has of the whole ring.
-            self._uses_shards = all(map(supports_groups, ring.instances))
 
     def route(self, group: GroupBatch, ring: ReplicaTable) -> Routes:
         self._use(ring)
@@ -82,8 +77,6 @@ class Router:
 
     def _size_of(self, tenant: str, kind: PushKind, factor: int) -> int:
         limits = self._overrides.limits_of(tenant)
-        if not self._uses_shards:
-            return WHOLE_RING
         if limits.shard_size != "auto":
             return limits.shard_size
         # With a limit per ingester, a smaller shard would allow fewer streams.

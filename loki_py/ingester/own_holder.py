@@ -98,9 +98,9 @@ class OwnHolder:
     def doubts(self) -> int:
         """Counts the events after which entries may have too few replicas.
 
-        One such event is a push whose placement is weaker than configured, or unknown
-        because an earlier release sent it. The other is a rollback of the key-value
-        store, which may have lost a repair marker.
+        One such event is a push whose placement is weaker than configured, or unknown.
+        The other is a rollback of the key-value store, which may have lost a repair
+        marker.
         """
         return self._doubts + self._rollbacks()
 

@@ -4,12 +4,11 @@ To take part, an ingester flushes, waits until queriers can see the flush, and c
 this by signing the repair marker (`ring.repairs`).
 
 An ingester flushes if a repair marker lacks its signature, or if its entries may have
-fewer replicas than is configured now. Every process also does this on behalf of
-ingesters of older releases without repair support. Owns one task.
+fewer replicas than is configured now. Owns one task.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
 from loki_py.base.runtime.logs import logger_of
@@ -29,11 +28,11 @@ log = logger_of("ring")
 
 @dataclass
 class Repairer(TaskService):
-    """Flushes ingesters and signs the repair markers that this process is in charge of.
+    """Flushes the ingester of this process, and signs repair markers.
 
     Attributes:
         holder: the holder key of this process's ingester; None if it has no ingester.
-        flush: flushes an ingester, this one or another.
+        flush: flushes that ingester, given its ring entry.
         push_s: how long a push may be in flight.
         index_s: how long queriers may take to notice a flush.
     """
@@ -68,39 +67,27 @@ class Repairer(TaskService):
             # A marker waits for a holder that has left. Signing with no signers updates
             # the marker, so that it stops waiting for that holder.
             await self.ring.writes.sign(markers, ())
-        waiting = {n for m in markers.values() for n in repairs.waiting_for(m, keys)}
-        doubts = holder.doubts if holder and holder.needs_flush else None
-        if doubts is None and not self._instances_to_sign_for(waiting):
+        if holder is None:
+            return
+        is_awaited = any(
+            self.own_id in repairs.waiting_for(each, keys) for each in markers.values()
+        )
+        doubts = holder.doubts if holder.needs_flush else None
+        if doubts is None and not (is_awaited and self._own_entry()):
             return
         await asyncio.sleep(self.push_s)
-        if holder and doubts == holder.doubts:  # no new under-replicated push came
-            waiting.add(self.own_id)
-        due = self._instances_to_sign_for(waiting)
-        outcomes = await asyncio.gather(*map(self._try_flush, due))
-        flushed = {i.instance_id for i, ok in zip(due, outcomes, strict=True) if ok}
-        if not flushed:
+        # While under-replicated pushes keep coming, a flush would settle nothing.
+        is_due = is_awaited or doubts == holder.doubts
+        if not is_due or (own := self._own_entry()) is None:
             return
+        await self.flush(own)
         await asyncio.sleep(self.index_s)
         if markers:
-            await self.ring.writes.sign(markers, flushed)
-        if holder and doubts is not None and self.own_id in flushed:
+            await self.ring.writes.sign(markers, {self.own_id})
+        if doubts is not None:
             await holder.note_flush(doubts)
 
-    def _instances_to_sign_for(self, names: set[str]) -> Sequence[InstanceDesc]:
-        """Return the named instances that are our ingester or run an older release."""
-        own_id = self.own_id if self.holder else None
-        return [
-            each
-            for each in (self.ring.read_set().queried if names else ())
-            if each.instance_id in names
-            and (each.instance_id == own_id or not each.disk_id)
-        ]
-
-    async def _try_flush(self, instance: InstanceDesc) -> bool:
-        try:
-            await self.flush(instance)
-        except LokiError as error:
-            name = instance.instance_id
-            log.warning("repair is delayed", ingester=name, reason=str(error))
-            return False
-        return True
+    def _own_entry(self) -> InstanceDesc | None:
+        """Return the entry of our ingester, if queriers read from it."""
+        queried = self.ring.read_set().queried
+        return next((i for i in queried if i.instance_id == self.own_id), None)

@@ -2,8 +2,7 @@
 
 Entries name their process, and are written only when they change. The heartbeat is
 written on the condition that they are still in the store, so a process notices a lost
-entry without reading it. Earlier releases know no heartbeat keys; while one of them is
-in a ring, all entries are written with every heartbeat.
+entry without reading it.
 
 Owns one task, one lease and one watcher. Start it before the rings, and stop it after
 them. Used on one event loop.
@@ -51,6 +50,7 @@ class Heartbeats(TaskService):
         self.clocks = ClockOffsets()
         self._watchers: list[RingWatcher] = []
         self._lifecyclers: list[Lifecycler] = []
+        self._started_ns = clock.now_ns()
         self._lease = self._renewed_ns = 0
         self._had_conflict = False
 
@@ -73,6 +73,20 @@ class Heartbeats(TaskService):
             with suppress(KvUnavailable):  # the key also ends with its lease
                 await self._kv.delete(self._key)
 
+    def reason_not_ready(self) -> str | None:
+        """Halt a rolling upgrade from a release that knows no heartbeat keys.
+
+        A process of such a release that starts after us does not count.
+        """
+        running = (each for watcher in self._watchers for each in watcher.writable())
+        for each in running:
+            if not each.process_id and each.started_ns <= self._started_ns:
+                return (
+                    f"{each.instance_id} runs 0.2.0 or an earlier release; upgrade all"
+                    " members to 0.3.0 first, or stop all of that release"
+                )
+        return None
+
     async def beat(self) -> None:
         """Write the heartbeat, or have the entries written if one of them is lost.
 
@@ -94,12 +108,10 @@ class Heartbeats(TaskService):
             raise
         except RevisionConflict:
             self._had_conflict = True
-            self._rewrite_entries()
+            for lifecycler in self._lifecyclers:
+                lifecycler.rewrite()
             raise
         self._had_conflict = False
-        known = (i for each in self._watchers for i in each.ring.instances.values())
-        if not all(instance.process_id for instance in known):
-            self._rewrite_entries()
 
     async def _renew_lease(self) -> None:
         now_ns = self._clock.monotonic_ns()
@@ -110,10 +122,6 @@ class Heartbeats(TaskService):
         else:
             return
         self._renewed_ns = now_ns
-
-    def _rewrite_entries(self) -> None:
-        for lifecycler in self._lifecyclers:
-            lifecycler.rewrite()
 
     def _pass_on(self) -> None:
         processes = self.watcher.values

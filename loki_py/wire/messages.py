@@ -58,14 +58,6 @@ class GroupRequest(msgspec.Struct):
     batch: BatchShape
 
 
-class PushRequest(msgspec.Struct):
-    """One tenant's push from or to an earlier release. Payload: as `GroupRequest`."""
-
-    tenant: str
-    batch_bytes: int
-    batch: BatchShape
-
-
 class Rejection(msgspec.Struct):
     """An error: its class in `errors`, its message, its HTTP status."""
 
@@ -86,28 +78,10 @@ class Discarded(msgspec.Struct):
 
 
 class PushResponse(msgspec.Struct):
-    """An ingester's result for a push; no payload.
-
-    Attributes:
-        error: set only within a `PushManyResponse`, to the error that a single `Push`
-            call would have raised.
-    """
+    """An ingester's result for a push; no payload."""
 
     rejected: list[Rejection] = []
     discards: list[Discarded] = []
-    error: Rejection | None = None
-
-
-class PushManyRequest(msgspec.Struct):
-    """Several pushes. Payload: their complete messages, whose lengths are `sizes`."""
-
-    sizes: list[Annotated[int, msgspec.Meta(ge=0)]]
-
-
-class PushManyResponse(msgspec.Struct):
-    """One response per push of a `PushManyRequest`; no payload."""
-
-    responses: list[PushResponse]
 
 
 class ColumnsDesc(msgspec.Struct):
@@ -555,21 +529,6 @@ def decode_message(data: Buffer, kind: type[Header]) -> tuple[Header, memoryview
     return header, view[header_bytes:]
 
 
-class TransferRequest(PushRequest):
-    """A push that hands over a leaving ingester's chunks.
-
-    Receivers that run an older release require `sender`.
-    """
-
-    sender: str = ""
-
-
-class TransferResponse(msgspec.Struct):
-    """The result of a transfer: every chunk that is not refused is on disk."""
-
-    refused: list[Rejection] = []
-
-
 class PatternsResponse(msgspec.Struct):
     """A `PatternsInMemory`. Payload: its rows, as an Arrow stream."""
 
@@ -619,10 +578,6 @@ class ReleaseStreamsResponse(msgspec.Struct):
 
 REQUESTS: Mapping[str, type[Any]] = {
     "PushGroup": GroupRequest,
-    "Push": PushRequest,
-    "PushMany": PushManyRequest,
-    "Backfill": PushRequest,
-    "Transfer": TransferRequest,
     "Loads": LoadReport,
     "Select": SelectRequest,
     "Read": ReadRequest,
@@ -646,7 +601,7 @@ REQUESTS: Mapping[str, type[Any]] = {
 }
 """The methods that processes call on each other, with the header of each request."""
 
-PUSHES = frozenset({"PushGroup", "Push", "PushMany", "Backfill", "Transfer"})
+PUSHES = frozenset({"PushGroup"})
 """The methods that store entries."""
 
 MULTIPLEXED = frozenset(

@@ -35,7 +35,6 @@ from loki_py.wire.label_cache import LabelCache
 from loki_py.wire.label_text import parse_labels
 from loki_py.wire.messages import (
     FragmentDesc,
-    PushRequest,
     SelectResponse,
     TailUpdate,
     encode_message,
@@ -83,27 +82,21 @@ def split_batch(batch: EntryBatch) -> Iterator[EntryBatch]:
         yield batch.slice(start, end)
 
 
-def encode_entries(
-    kind: type[PushRequest | TailUpdate], batch: EntryBatch, **fields: Any
-) -> tuple[bytes, list[int]]:
-    """Return a message with a batch and the label sets that its rows use.
-
-    Also returns the positions of these label sets in the batch's `streams`.
-    """
+def encode_update(batch: EntryBatch, **fields: Any) -> bytes:
+    """Return a `TailUpdate` with a batch and the label sets that its rows use."""
     used = np.zeros(len(batch.streams), np.bool_)
     used[batch.stream] = True
     present = np.flatnonzero(used)
     number_of = np.zeros(len(used), np.uint32)
     number_of[present] = np.arange(len(present), dtype=np.uint32)
-    positions: list[int] = present.tolist()
     shape, columns = encode_batch(batch, number_of[batch.stream])
-    labels = encode_labels([batch.streams[n] for n in positions])
-    header = kind(batch_bytes=len(columns), batch=shape, **fields)
-    return encode_message(header, [columns, labels]), positions
+    labels = encode_labels([batch.streams[n] for n in present.tolist()])
+    header = TailUpdate(batch_bytes=len(columns), batch=shape, **fields)
+    return encode_message(header, [columns, labels])
 
 
-def decode_entries(
-    header: PushRequest | TailUpdate, payload: memoryview, cache: LabelCache
+def decode_update(
+    header: TailUpdate, payload: memoryview, cache: LabelCache
 ) -> EntryBatch:
     streams = decode_labels(payload[header.batch_bytes :], cache)
     return decode_batch(payload[: header.batch_bytes], header.batch, streams)

@@ -104,7 +104,6 @@ class RelayedPeer:
 
     calls: ReadCalls
     instance_id: str
-    applies_restrictions: bool = True
 
     async def fetch(
         self, method: str, request: Any, payload: bytes = b""

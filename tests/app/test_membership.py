@@ -107,7 +107,8 @@ async def test_failed_flush_does_not_sign_the_repair_marker(world):
     await a.ring.forget("b")
     a.ingester.error = Unavailable("no bucket")
 
-    await a.repair()
+    with pytest.raises(Unavailable):
+        await a.repair()
 
     assert await a.running_repairs() == [("b", "forgotten", ("a",))]
 
@@ -253,9 +254,6 @@ async def test_upgraded_ingester_starts_a_repair_only_if_its_disk_is_new_to_the_
     assert await a.running_repairs() == (
         [] if was_member else [("a", "new_disk", ("b",))]
     )
-    await a.repair()
-    assert await a.running_repairs() == []
-    assert world.earlier_release.flushes == (not was_member)
 
 
 async def test_replaced_ingester_does_not_reclaim_its_holder_key(world):
@@ -357,21 +355,7 @@ async def test_pod_is_not_ready_while_its_lost_disk_is_repaired(world):
     assert b.member.reason_not_ready() is None
 
 
-async def test_non_ingester_ends_a_repair_by_flushing_ingesters_of_an_older_release(
-    world,
-):
-    for name in "ab":
-        await world.add_earlier_release(name)
-    reader = Process(world, "reader")
-    reader.repairer.holder = None
-
-    await reader.ring.forget("b")
-    await reader.repair()
-
-    assert (await reader.running_repairs(), world.earlier_release.flushes) == ([], 1)
-
-
-@pytest.mark.parametrize("event", ["upgrade", "push of an earlier release", "setback"])
+@pytest.mark.parametrize("event", ["upgrade", "push without a placement", "setback"])
 async def test_entries_of_unknown_replication_are_flushed_once(world, event):
     if event == "upgrade":
         await world.add_earlier_release("a")

@@ -10,9 +10,9 @@ from loki_py.deletion import requests
 from loki_py.deletion.store import DeleteStore
 from loki_py.errors import DataUnreadable
 
-READ_BY_F25F94C5 = {
+READ_BY_0_3_0 = {
     "alerts": 1,
-    "calls": 1,
+    "calls": 5,
     "deletes": 1,
     "index": 1,
     "messages": 1,
@@ -20,16 +20,17 @@ READ_BY_F25F94C5 = {
     "patterns": 1,
     "ring": 1,
     "rules": 1,
+    "store-marks": 1,
 }
 NEGOTIATED = {"calls"}
 """Formats whose writers check `InstanceDesc.reads` before they choose a version."""
 
-IGNORED_BY_EARLIER_RELEASES = {"claims": 1, "store-marks": 1}
+IGNORED_BY_EARLIER_RELEASES = {"claims": 1}
 
 
-def test_writers_negotiate_each_format_that_the_oldest_release_cannot_read():
+def test_writers_negotiate_each_format_that_the_previous_release_cannot_read():
     """If this fails, see "A new version of a shared format" in CONTRIBUTING.md."""
-    safe = READ_BY_F25F94C5 | IGNORED_BY_EARLIER_RELEASES
+    safe = READ_BY_0_3_0 | IGNORED_BY_EARLIER_RELEASES
     newer = {name for name in READS if READS[name] > safe.get(name, 0)}
 
     assert newer == NEGOTIATED

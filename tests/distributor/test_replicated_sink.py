@@ -39,10 +39,9 @@ ROWS = [(labels, n, f"line {n}") for n, labels in enumerate(STREAMS)]
 class Cluster:
     """Fake ingesters on a ring, and a replicated sink that pushes to them."""
 
-    def __init__(self, count=3, *, factor=3, client=None, version=4, **limits):
+    def __init__(self, count=3, *, factor=3, client=None, **limits):
         self.ingesters = [FakeIngester() for _ in range(count)]
-        self.instances = [replace(i, reads={"calls": 4}) for i in joined(count)]
-        self.instances[0] = replace(self.instances[0], reads={"calls": version})
+        self.instances = joined(count)
         self._table = build_table(
             self.instances, replication_factor=factor, zone_aware=False
         )
@@ -115,10 +114,9 @@ async def test_each_tenant_of_a_group_has_three_copies_of_its_rows_in_its_shard(
         ({"ingestion_tenant_shard_size": 0}, PushKind.LIVE, 7),
         ({"max_streams_per_user": 100}, PushKind.LIVE, 7),
         ({"max_streams_per_user": 10_000}, PushKind.LIVE, 3),
-        ({"version": 3, "ingestion_tenant_shard_size": 5}, PushKind.LIVE, 7),
     ],
 )
-async def test_shard_size_follows_the_limits_and_the_releases(options, kind, count):
+async def test_shard_size_follows_the_limits(options, kind, count):
     cluster = Cluster(7, **options)
     await cluster.push(kind=kind)
     await cluster.sink.stop()

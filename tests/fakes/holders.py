@@ -72,9 +72,8 @@ class Process:
             self.ring, self.lifecycler, self.ingester, self.holder, index_s=0
         )
 
-    async def _flush(self, each):
-        is_own = each.instance_id == self.lifecycler.desc.instance_id
-        await (self.ingester if is_own else self.world.earlier_release).flush()
+    async def _flush(self, _entry):
+        await self.ingester.flush()
 
     async def reload(self):
         await self.ring.load()
@@ -121,7 +120,6 @@ class World:
         monkeypatch.setattr(own_holder, "backoff_s", lambda _: 0)
         self.folder, self.clock = folder, ManualClock()
         self.kv = MemoryKv(self.clock)
-        self.earlier_release = FakeIngester()
 
     async def start(self, names, **options):
         return [await Process(self, name, **options).join() for name in names]

@@ -11,9 +11,8 @@ from loki_py.base.runtime.clock import ManualClock
 from loki_py.config.limits import Limits
 from loki_py.errors import LimitExceeded
 from loki_py.logql.query_spec import LeafSpec, QuerySpec
-from loki_py.model.matchers import AnyOf
 from loki_py.querier.context import QueryContext
-from loki_py.querier.exec.shards import QueryShards, _able_of
+from loki_py.querier.exec.shards import QueryShards
 from loki_py.querier.plan.shards import SHARD_LOAD_MAX, shards_of
 
 PACKS = [SimpleNamespace(origin=f"t/packs/{n}", line_bytes=100) for n in range(30)]
@@ -80,13 +79,6 @@ def test_shard_count_is_limited_by_max_queriers_per_tenant():
     assert len(shards(tsdb_max_bytes_per_shard="1B", max_queriers_per_tenant=2)) == 1
 
 
-@pytest.mark.parametrize(("restrictions", "able"), [((), "bc"), ((AnyOf(()),), "c")])
-def test_earlier_release_gets_no_shard_of_a_restricted_query(restrictions, able):
-    peers = {name: SimpleNamespace(applies_restrictions=name == "c") for name in "bc"}
-
-    assert _able_of(peers, SimpleNamespace(restrictions=restrictions)) == list(able)
-
-
 async def test_shard_of_a_querier_without_memory_is_scanned_here():
     async def fetch(_method, request):
         refused.extend(request.packs)
@@ -94,7 +86,7 @@ async def test_shard_of_a_querier_without_memory_is_scanned_here():
 
     Pack = namedtuple("Pack", "origin line_bytes")  # noqa: PYI024
     packs, refused, scanned = [Pack(p.origin, 100) for p in PACKS], [], []
-    peer = SimpleNamespace(instance_id="b", applies_restrictions=True, fetch=fetch)
+    peer = SimpleNamespace(instance_id="b", fetch=fetch)
     spec = LeafSpec(QuerySpec('rate({a="b"}[1s])', 0, 1, 1, 1, forward=True), 0)
     run = SimpleNamespace(
         context=QueryContext("t", Limits.from_mapping({"tsdb_max_bytes_per_shard": 1})),

@@ -104,17 +104,17 @@ async def test_entry_that_was_deleted_is_written_again_at_the_next_heartbeat(rin
     assert a.healthy() == "ab"
 
 
-async def test_entries_are_written_for_as_long_as_an_earlier_release_runs(ring):
-    new, old = await ring.start("a"), await ring.start("b", is_old=True)
+async def test_process_that_joins_an_unsupported_release_is_not_ready(ring):
+    first = await ring.start("a")
+    await ring.run(1, first)
+    old, new = await ring.start("b", is_old=True), await ring.start("c")
+    assert first.heartbeats.reason_not_ready() is None
+    assert new.heartbeats.reason_not_ready().startswith("b runs 0.2.0 or an earlier")
 
-    await ring.run(20, new, old)
-    assert (new.healthy(), old.healthy()) == ("ab", "ab")
     await old.entry.stop()
-    await ring.run(1, new)
-    revision = new.entry.revision
-    await ring.run(3, new)
+    await settled()
 
-    assert new.entry.revision == revision
+    assert new.heartbeats.reason_not_ready() is None
 
 
 async def test_change_is_seen_although_a_rollback_made_it_look_outdated(ring):

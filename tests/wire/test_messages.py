@@ -12,17 +12,17 @@ from loki_py.model.matchers import Matcher, MatchType
 from loki_py.wire.label_cache import LabelCache
 from loki_py.wire.messages import (
     Done,
-    PushRequest,
     ReleaseRequest,
     TailRequest,
+    TailUpdate,
     decode_message,
     encode_message,
 )
 from loki_py.wire.payloads import (
     decode_batch,
-    decode_entries,
+    decode_update,
     encode_batch,
-    encode_entries,
+    encode_update,
 )
 
 ODD = {"app": 'a\n"\\ü😀', "b": "x,y}"}
@@ -30,11 +30,11 @@ ROWS = [({"app": "a"}, 1, "one"), (ODD, 2, "zwei ü"), ({"app": "a"}, 3, "")]
 
 
 def pushed(batch):
-    return encode_entries(PushRequest, batch, tenant="t")[0]
+    return encode_update(batch)
 
 
 def arrived(data):
-    return decode_entries(*decode_message(data, PushRequest), LabelCache())
+    return decode_update(*decode_message(data, TailUpdate), LabelCache())
 
 
 def test_documented_example_matches_the_encoder():
@@ -62,7 +62,7 @@ def test_slice_of_a_batch_is_sent_with_only_its_own_streams():
 
 def test_payload_is_aligned_for_numpy():
     """The payload is used in place; nothing is copied to align it."""
-    request, payload = decode_message(pushed(batch_of(ROWS)), PushRequest)
+    request, payload = decode_message(pushed(batch_of(ROWS)), TailUpdate)
 
     assert request.batch.rows == 3
     assert np.frombuffer(payload, np.uint8).ctypes.data % 8 == 0

@@ -26,7 +26,7 @@ from loki_py.base.runtime.metrics import Metrics
 from loki_py.base.runtime.tasks import TaskService
 from loki_py.cluster.loads.balance import Balancer
 from loki_py.cluster.loads.state import AutomaticShards, OwnLoad
-from loki_py.cluster.protocols import RateShare, supports_groups
+from loki_py.cluster.protocols import RateShare
 from loki_py.config.limits import Limits, Overrides
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import LokiError
@@ -188,7 +188,7 @@ class LoadExchange(TaskService):
         return totals
 
     async def _totals_for(self, report: LoadReport) -> LoadTotals:
-        candidates = filter(supports_groups, self.ring().instances)
+        candidates = self.ring().instances
         for instance in sorted(candidates, key=lambda i: i.started_ns)[:CANDIDATES_MAX]:
             if instance.instance_id == self.ingester_id:
                 self._note_coordinator(self.ingester_id)

@@ -39,14 +39,9 @@ MAP_S_MAX = 600.0
 
 
 class Peer(Protocol):
-    """A client for another process; calls run on the event loop and have deadlines.
-
-    Attributes:
-        applies_restrictions: whether its release has access by label.
-    """
+    """A client for another process; calls run on the event loop, with deadlines."""
 
     instance_id: str
-    applies_restrictions: bool
 
     async def fetch(
         self, method: str, request: Any, payload: bytes = b""

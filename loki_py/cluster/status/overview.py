@@ -30,7 +30,7 @@ class Member(msgspec.Struct, frozen=True):
 
     Attributes:
         state: `ready`, `not ready`, `starting`, `stopping`, `no response`, `down`, or
-            `unknown` if it cannot be asked, for example because of its release.
+            `unknown` if it cannot be asked.
         target: empty if it did not respond, like the fields after `share`.
         share: see `ListedMember`.
     """

@@ -9,7 +9,6 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from loki_py.base.runtime.tasks import TaskService
-from loki_py.cluster.protocols import supports_groups
 from loki_py.cluster.status.calls import RELAY_NS, OwnProcess
 from loki_py.cluster.status.service import Ask
 from loki_py.config.units import NS_PER_S
@@ -36,7 +35,7 @@ class StatusRelay(TaskService):
         while True:
             status = self.own.status()
             chosen = sorted(
-                filter(supports_groups, self.ingesters()),
+                self.ingesters(),
                 key=lambda each: zlib.crc32(f"{each.instance_id}{status.key}".encode()),
             )[:COPIES]
             sent = await asyncio.gather(*(self._send(each, status) for each in chosen))

@@ -3,7 +3,7 @@
 Used on one event loop.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from loki_py.base.runtime.clock import Clock
@@ -26,14 +26,12 @@ class RingsStatus:
 
     Attributes:
         processes: the ring of all processes.
-        others: the remaining rings, which alone list processes of old releases.
         etcd: its endpoints.
     """
 
     ingesters: DataRing
     processes: RingWatcher
     compactors: RingWatcher
-    others: Sequence[RingWatcher]
     heartbeats: Heartbeats
     identity: OwnIdentity
     misconfigurations: Callable[[], tuple[Misconfiguration, ...]]
@@ -48,7 +46,7 @@ class RingsStatus:
     def status(self) -> ClusterStatus:
         ring = self.ingesters
         keys, settings = ring.keys, ring.settings
-        watchers = ring, self.processes, self.compactors, *self.others
+        watchers = ring, self.processes
         known = ring.shown.instances.items()
         processes = current([*self.processes.ring.instances.values()])
         unhealthy = {each.instance_id for each in self.processes.unhealthy()}

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from loki_py.cluster.protocols import WithWarnings, supports_groups
+from loki_py.cluster.protocols import WithWarnings
 from loki_py.cluster.status.calls import OwnProcess, StatusCalls
 from loki_py.cluster.status.members import ListedMember
 from loki_py.cluster.status.overview import Answers, Overview, overview_of
@@ -113,9 +113,7 @@ class StatusService:
         statuses = {each.status.key: each.status for each in oldest_first}
         statuses |= {key: each.own for key, each in responses.items()}
         if any(each.has_all_relayed for each in responses.values()):
-            relaying = (
-                m for m in members if m.share is None and supports_groups(m.desc)
-            )
+            relaying = (m for m in members if m.share is None)
             errors |= {m.key: _NOT_RELAYED for m in relaying if m.key not in statuses}
         return Answers(statuses, errors)
 
@@ -141,7 +139,7 @@ class StatusService:
                 responses[member.key] = response
 
         others = (each for each in members if each.key != self.own_member.key)
-        asked = (m for m in others if m.may_listen and supports_groups(m.desc))
+        asked = (m for m in others if m.may_listen)
         await asyncio.gather(*map(ask_one, asked))
         return responses, errors
 

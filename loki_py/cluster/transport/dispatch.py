@@ -181,7 +181,7 @@ class Dispatcher:
     async def _admit(
         self, name: str, metadata: Mapping[str, str], stamp: str | None
     ) -> None:
-        """Raise unless the call may be served. Earlier releases send no metadata."""
+        """Raise unless the call may be served."""
         self._received[name].inc()
         if self._running_count > (calls_max := self._settings.grpc_calls_max):
             raise Overloaded(f"{calls_max} calls are running, which is the limit")

@@ -18,20 +18,17 @@ from loki_py.base.runtime.tasks import Tasks
 from loki_py.cluster.protocols import (
     CALLS,
     POLLS_VERSION,
-    RESTRICTIONS_VERSION,
     InstanceLost,
     PatternsInMemory,
     PushResult,
     Selection,
     Subscription,
     WithWarnings,
-    supports_groups,
 )
 from loki_py.cluster.replicas.remote_fragments import MAP_S_MAX, RemoteSelection
 from loki_py.cluster.transport import grpc_names as names
 from loki_py.cluster.transport.call_streams import CallStream, shared_bytes_max
 from loki_py.cluster.transport.grpc_calls import decode_result, failures_of
-from loki_py.cluster.transport.old_pushes import push_to_old
 from loki_py.cluster.transport.tail_calls import (
     POLL_S_MAX,
     PolledSubscription,
@@ -119,12 +116,11 @@ class GrpcIngester:
         )
         self._stamp = caller.stamp
         self._methods = {}
-        version = min(instance.reads.get(CALLS, 1), names.CALLS_VERSION)
+        version = max(instance.reads.get(CALLS, 0), names.CALLS_VERSION_MIN)
+        version = min(version, names.CALLS_VERSION)
         for name in wire.REQUESTS:
             new = channel.unary_stream if name in wire.STREAMED else channel.unary_unary
             self._methods[name] = new(names.method_of(name, version))
-        self._supports_groups = supports_groups(instance)
-        self.applies_restrictions = version >= RESTRICTIONS_VERSION
         self._takes_polls = version >= POLLS_VERSION
         self._shared_bytes_max = shared_bytes_max(self._message_bytes_max)
         open_stream = partial(
@@ -152,7 +148,7 @@ class GrpcIngester:
     ) -> Awaitable[bytes]:
         """Make a call that has one response, on a call stream if possible."""
         is_small = len(data) <= self._shared_bytes_max
-        if not (self._supports_groups and is_small and method in wire.MULTIPLEXED):
+        if not (is_small and method in wire.MULTIPLEXED):
             call: Awaitable[bytes] = self._call(method, data, timeout_s)
             return call
         if method in wire.PUSHES:
@@ -172,7 +168,7 @@ class GrpcIngester:
 
     async def probe(self, timeout_s: float) -> None:
         """Check that the right process responds at the address. Raises: LokiError."""
-        # `Release` without a session has no effect, and earlier versions serve it too.
+        # `Release` without a session has no effect.
         request = encode_message(wire.ReleaseRequest(""))
         with failures_of(self.instance_id):
             call = self._methods["Release"]
@@ -193,13 +189,17 @@ class GrpcIngester:
 
         Raises: InstanceLost if it is not known whether the group was stored.
         """
-        data = b"".join(encode_group(group)) if self._supports_groups else b""
-        if len(group.tenants) > 1 and not 0 < len(data) <= self._message_bytes_max:
-            return await self._push_by_tenant(group)
+        data = b"".join(encode_group(group))
+        if len(data) > self._message_bytes_max:
+            if len(group.tenants) > 1:
+                return await self._push_by_tenant(group)
+            raise BodyTooLarge(
+                f"push is {len(data)} bytes between components; limit is "
+                f"{self._message_bytes_max}"
+            )
         with failures_of(self.instance_id):
-            if not self._supports_groups:
-                return await push_to_old(group, self._store)
-            return decode_result(await self._store("PushGroup", data))
+            call = self._response_to("PushGroup", data, self._deadline_s)
+            return decode_result(await call)
 
     async def _push_by_tenant(self, group: GroupBatch) -> PushResult:
         async def push_part(part: int) -> PushResult:
@@ -215,29 +215,14 @@ class GrpcIngester:
             [discard for each in results for discard in each.discards],
         )
 
-    def _store(self, method: str, data: bytes) -> Awaitable[bytes]:
-        if len(data) > self._message_bytes_max:
-            raise BodyTooLarge(
-                f"push is {len(data)} bytes between components; limit is "
-                f"{self._message_bytes_max}"
-            )
-        return self._response_to(method, data, self._deadline_s)
-
     async def loads(self, report: wire.LoadReport, timeout_s: float) -> wire.LoadTotals:
         """Exchange our load report; see `cluster.loads.exchange`."""
         with failures_of(self.instance_id):
             data = await self._response_to("Loads", encode_message(report), timeout_s)
             return decode_message(data, wire.LoadTotals)[0]
 
-    def _check_applies(self, conditions: Conditions) -> None:
-        """Count a peer as absent from a read whose restrictions it would ignore."""
-        if not self.applies_restrictions and restrictions_in(conditions):
-            reason = "its release has no access by label; upgrade it"
-            raise InstanceLost(self.instance_id, reason)
-
     async def select(self, tenant: str, scan: Scan) -> Selection:
         """Return the instance's matching fragments, which are read on demand."""
-        self._check_applies(scan.matchers)
         request = wire.SelectRequest.of(tenant, scan, cells=self._compares)
         with failures_of(self.instance_id):
             header, payload = await self._unary("Select", request, wire.SelectResponse)
@@ -250,7 +235,6 @@ class GrpcIngester:
     async def series(
         self, tenant: str, matchers: Conditions, *, start_ns: int, end_ns: int
     ) -> WithWarnings[Sequence[LabelSet]]:
-        self._check_applies(matchers)
         request = wire.SeriesRequest.of(
             tenant, matchers, start_ns=start_ns, end_ns=end_ns
         )
@@ -287,7 +271,6 @@ class GrpcIngester:
     async def patterns(
         self, tenant: str, matchers: Conditions, *, start_ns: int, end_ns: int
     ) -> PatternsInMemory:
-        self._check_applies(matchers)
         request = wire.SeriesRequest.of(
             tenant, matchers, start_ns=start_ns, end_ns=end_ns
         )
@@ -303,7 +286,6 @@ class GrpcIngester:
             return PolledSubscription(self, tenant, self._labels, self._releases)
 
         def start(selector: Conditions) -> Any:
-            self._check_applies(selector)
             matchers, restrictions = matchers_in(selector), restrictions_in(selector)
             request = wire.TailRequest(tenant, matchers, restrictions)
             return self._call("Tail", encode_message(request))

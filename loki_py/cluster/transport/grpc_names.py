@@ -3,10 +3,11 @@
 from typing import TypeAlias
 
 CALLS_VERSION = 6
-"""The newest version of this protocol, which a ring entry advertises.
-From version 2 on, the callee checks that a call is addressed to its identity. The
-version is part of the gRPC service name, so a process that lacks this check cannot
-serve such a call."""
+"""The newest version of this protocol, which a ring entry advertises. It is a part of
+the gRPC service's name, so a process cannot serve a call of a version that it lacks."""
+
+CALLS_VERSION_MIN = 5
+"""The version of the previous release. To us, members of earlier ones are absent."""
 
 CALL_STREAM = "Calls"
 """The method that carries the calls of other methods; see `call_streams`."""
@@ -57,7 +58,7 @@ def service_of(version: int) -> str:
     return f"loki_py.v{version}.Ingester"
 
 
-def method_of(name: str, version: int = 1) -> str:
+def method_of(name: str, version: int = CALLS_VERSION) -> str:
     return f"/{service_of(version)}/{name}"
 
 

@@ -110,7 +110,7 @@ class GrpcServer:
         return (
             *(
                 grpc.method_handlers_generic_handler(names.service_of(version), table)
-                for version in range(1, names.CALLS_VERSION + 1)
+                for version in range(names.CALLS_VERSION_MIN, names.CALLS_VERSION + 1)
             ),
             grpc.method_handlers_generic_handler(names.HEALTH_SERVICE, health),
             *self._other_handlers,

@@ -11,7 +11,6 @@ from loki_py.cluster.protocols import PushResult
 from loki_py.cluster.replicas.serving import ReadCalls
 from loki_py.cluster.transport.dispatch import Method
 from loki_py.cluster.transport.grpc_calls import encode_result
-from loki_py.cluster.transport.old_pushes import OldPushCalls
 from loki_py.cluster.transport.tail_calls import TailCalls
 from loki_py.errors import Overloaded
 from loki_py.model.group_batch import GroupBatch
@@ -41,7 +40,6 @@ class IngesterCalls(ReadCalls):
 
     def methods(self) -> Mapping[str, Method]:
         return {
-            **OldPushCalls(self._stored, self._labels).methods(),
             **TailCalls(self._ingester).methods(),
             "PushGroup": self.push_group,
             "Select": self.select,

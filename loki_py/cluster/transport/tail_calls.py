@@ -35,7 +35,7 @@ from loki_py.scan.spec import Columns
 from loki_py.wire import messages as wire
 from loki_py.wire.label_cache import LabelCache
 from loki_py.wire.messages import decode_message, encode_message
-from loki_py.wire.payloads import decode_entries, encode_entries, split_batch
+from loki_py.wire.payloads import decode_update, encode_update, split_batch
 
 POLL_WAIT_S = 3.0
 """How long a poll waits for entries; less than a stopping server waits for calls."""
@@ -47,10 +47,10 @@ IDLE_S_MAX = 2 * POLL_S_MAX
 """A session that is not polled for this long is ended."""
 
 STREAMED_MESSAGES_MAX = 64
-"""How many messages of an earlier release are read ahead."""
+"""How many messages of release 0.3.0 are read ahead."""
 
 _NOTHING = no_rows((), Columns())
-_EMPTY_UPDATE = encode_entries(wire.TailUpdate, _NOTHING)[0]
+_EMPTY_UPDATE = encode_update(_NOTHING)
 
 
 @dataclass(slots=True)
@@ -140,7 +140,7 @@ def _messages_of(arrivals: Arrivals) -> Iterator[bytes]:
     updates += [(batch, {"is_dropped": True}) for batch in arrivals.dropped]
     for number, (batch, fields) in enumerate(updates, 1):
         has_more = number < len(updates)
-        yield encode_entries(wire.TailUpdate, batch, has_more=has_more, **fields)[0]
+        yield encode_update(batch, has_more=has_more, **fields)
 
 
 def _arrivals_in(messages: Sequence[bytes], labels: LabelCache) -> Arrivals:
@@ -151,7 +151,7 @@ def _arrivals_in(messages: Sequence[bytes], labels: LabelCache) -> Arrivals:
         header, payload = decode_message(data, wire.TailUpdate)
         dropped_count += header.dropped
         if header.batch.rows:
-            batch = decode_entries(header, payload, labels)
+            batch = decode_update(header, payload, labels)
             (dropped if header.is_dropped else batches).append(batch)
     return Arrivals(batches, dropped, dropped_count)
 
@@ -201,7 +201,7 @@ class PolledSubscription:
 
 
 class StreamedSubscription:
-    """A `Subscription` to an earlier release.
+    """A `Subscription` to release 0.3.0.
 
     Args:
         start: begins the call for one selector.

@@ -63,7 +63,7 @@ class QueryShards:
         shards = shards_of(
             independent,
             own_id=self.own_id,
-            peer_ids=_able_of(peers, planner),
+            peer_ids=[*peers],
             tenant=tenant,
             limits=limits,
         )
@@ -102,9 +102,3 @@ async def _fetch_shard(peer: Peer, request: PacksRequest, run: LeafRun) -> list[
     messages = await peer.fetch("MapPacks", request)
     run.context.memory.set((id(run), peer.instance_id), sum(map(len, messages)))
     return messages
-
-
-def _able_of(peers: dict[str, Peer], planner: Planner) -> list[str]:
-    """Return the peers that would select the same streams as the planner."""
-    is_restricted = bool(planner.restrictions)
-    return [n for n, p in peers.items() if p.applies_restrictions or not is_restricted]

@@ -23,7 +23,7 @@ from loki_py.wire.messages import LoadTotals, decode_message
 COUNT = 6
 ALL = range(COUNT)
 RING = [
-    replace(each, started_ns=n, process_id=str(n), reads={"calls": 4})
+    replace(each, started_ns=n, process_id=str(n))
     for n, each in enumerate(joined(COUNT, tokens_count=32))
 ]
 TABLE = build_table(RING, replication_factor=3, zone_aware=False)

@@ -186,13 +186,12 @@ async def test_reader_is_not_blamed_while_all_ingesters_are_new(world, age_s, st
     assert (await world.problems(), (await world.states())["r"]) == ([], state)
 
 
-async def test_starting_and_old_ingesters_are_not_called(world):
+async def test_starting_ingester_is_not_called(world):
     world.ingesters["b"] = replace(world.ingesters["b"], state=InstanceState.PENDING)
-    world.ingesters["c"] = replace(world.ingesters["c"], reads={"calls": 3})
     world.called.clear()
 
     assert await world.problems() == [("member_not_ready", "Not ready: b is starting.")]
-    assert ((await world.states())["c"], world.called) == ("unknown", [])
+    assert len(world.called) == 1
 
 
 async def test_too_few_zones_are_a_problem(world):

@@ -10,17 +10,17 @@ from loki_py.cluster.protocols import InstanceLost
 from loki_py.cluster.transport import grpc_names as names
 from loki_py.cluster.transport import grpc_server
 from loki_py.errors import NotReady
-from loki_py.model.matchers import AnyOf, Matcher, MatchType
 from loki_py.ring.desc import Placement
-from loki_py.scan.spec import Scan
+from loki_py.wire import messages
 
-ENTRY = {"name": "i-1", "cluster_id": "c", "disk_id": "d", "reads": {"calls": 2}}
+ENTRY = {"name": "i-1", "cluster_id": "c", "disk_id": "d"}
 BATCH = batch_of([({"app": "a"}, 1, "one")])
 
 
-@pytest.fixture(autouse=True, params=[2, 4], ids=["single calls", "call streams"])
-def _version(request, monkeypatch):
-    monkeypatch.setitem(ENTRY, "reads", {"calls": request.param})
+@pytest.fixture(autouse=True, params=["single calls", "call streams"])
+def _kind_of_calls(request, monkeypatch):
+    if request.param == "single calls":
+        monkeypatch.setattr(messages, "MULTIPLEXED", frozenset())
 
 
 class Callee:
@@ -96,39 +96,12 @@ async def test_caller_with_a_current_ring_may_read():
     assert callee.admitted == [None]
 
 
-async def test_server_of_an_old_release_rejects_calls_addressed_to_a_newer_one(
-    monkeypatch,
-):
-    """An old server cannot check that it is the process a call is meant for.
+@pytest.mark.parametrize("call", CALLS.values(), ids=CALLS)
+async def test_member_of_an_unsupported_release_is_absent(monkeypatch, call):
+    """It would ignore the restrictions of a query."""
+    versions = {"CALLS_VERSION_MIN": 1, "CALLS_VERSION": 3}
+    monkeypatch.setattr(grpc_server, "names", SimpleNamespace(**vars(names) | versions))
 
-    So it must reject calls that require this check.
-    """
-    earlier = SimpleNamespace(**vars(names) | {"CALLS_VERSION": 1})
-    monkeypatch.setattr(grpc_server, "names", earlier)
-
-    async with served(FakeIngester(), reads={}) as (client, _):
-        assert not (await CALLS["push"](client)).rejected
-    async with served(FakeIngester(), **ENTRY) as (client, _):
-        # gRPC reports the second if the refusal arrives while it sends the message.
-        with pytest.raises(InstanceLost, match=r"unimplemented|error from Core"):
-            await CALLS["push"](client)
-
-
-RESTRICTED = (AnyOf(((Matcher("team", MatchType.EQUAL, "a"),),)),)
-RESTRICTED_CALLS = {
-    "select": lambda client: client.select("t", Scan(RESTRICTED, 0, 1)),
-    "series": lambda client: client.series("t", RESTRICTED, start_ns=0, end_ns=1),
-    "patterns": lambda client: client.patterns("t", RESTRICTED, start_ns=0, end_ns=1),
-    "tail": lambda client: following(client, RESTRICTED).begun(),
-}
-
-
-@pytest.mark.parametrize("call", RESTRICTED_CALLS.values(), ids=RESTRICTED_CALLS)
-async def test_earlier_release_never_gets_a_restricted_call(call):
-    callee = Callee()
-    entry = ENTRY | {"reads": {"calls": 4}}
-    async with served(FakeIngester(), callee=callee, **entry) as (client, _):
-        with pytest.raises(InstanceLost, match="its release has no access by label"):
+    async with served(FakeIngester(), reads={"calls": 3}) as (client, _):
+        with pytest.raises(InstanceLost):
             await call(client)
-
-    assert callee.admitted == []

@@ -10,8 +10,6 @@ from loki_py.cluster.protocols import Discard, InstanceLost, PushResult
 from loki_py.cluster.transport import call_streams
 from loki_py.errors import Overloaded, RequestRejected, TenantInvalid, Unavailable
 from loki_py.model.group_batch import PushKind
-from loki_py.wire import messages as wire
-from loki_py.wire.payloads import encode_entries
 
 
 class Picky(FakeIngester):
@@ -42,19 +40,19 @@ def push_each(client, *tenants, text="line"):
     return asyncio.gather(*pushes, return_exceptions=True)
 
 
-@pytest.mark.parametrize(("version", "calls"), [(4, 1), (3, 3), (1, 3)])
-async def test_each_tenant_of_a_group_has_its_own_outcome(version, calls):
+@pytest.mark.parametrize("version", [5, 6])
+async def test_each_tenant_of_a_group_has_its_own_outcome(version):
     ingester, tenants = Picky(), ("a", "limited", "b")
     async with served(ingester, reads={"calls": version}) as (client, _):
         result = await client.push(group_of_all(**{t: line_of(t) for t in tenants}))
 
-    assert len(ingester.groups) == calls
+    assert len(ingester.groups) == 1
     assert {n: error.status for n, error in result.rejected.items()} == {1: 429}
     assert result.discards == [Discard("r", 1, 2, 1)]
     assert [ingester.held(t) for t in "ab"] == [[('{app="a"}', 1, t)] for t in "ab"]
 
 
-@pytest.mark.parametrize("version", [3, 4])
+@pytest.mark.parametrize("version", [5, 6])
 @pytest.mark.parametrize("kind", PushKind)
 async def test_kind_of_a_push_reaches_the_ingester(version, kind):
     ingester = Picky()
@@ -71,30 +69,6 @@ async def test_only_the_tenant_that_exceeds_the_message_size_is_refused():
 
     assert {n: error.status for n, error in result.rejected.items()} == {0: 413}
     assert ingester.held("b")
-
-
-async def test_pushes_that_an_earlier_release_sends_in_one_call_are_independent():
-    ingester, tenants = Picky(), ("a", "broken", "../b", "limited")
-    pushes = [encode_entries(wire.PushRequest, line_of(), tenant=t)[0] for t in tenants]
-    request = wire.PushManyRequest([*map(len, pushes)])
-    async with served(ingester) as (client, _):
-        [data] = await client.fetch("PushMany", request, b"".join(pushes))
-
-    responses = wire.decode_message(data, wire.PushManyResponse)[0].responses
-    assert [each.error and each.error.status for each in responses] == [
-        None,
-        503,
-        400,
-        None,
-    ]
-    assert (len(ingester.held("a")), responses[3].rejected[0].status) == (1, 429)
-
-
-@pytest.mark.parametrize("sizes", [[3], [9, -1], []])
-async def test_call_is_rejected_if_its_push_sizes_do_not_match_the_payload(sizes):
-    async with served(FakeIngester()) as (client, _):
-        with pytest.raises(Unavailable):
-            await client.fetch("PushMany", wire.PushManyRequest(sizes), b"12345678")
 
 
 async def test_each_call_on_a_stream_has_its_own_outcome_and_deadline(monkeypatch):

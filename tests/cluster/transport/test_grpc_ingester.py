@@ -8,7 +8,6 @@ from pathlib import Path
 
 import grpc
 import numpy as np
-import pyarrow as pa
 import pytest
 from fakes.certificates import Authority
 from fakes.ingesters import (
@@ -24,7 +23,7 @@ from fakes.wires import Wire
 
 from loki_py.base.runtime.clock import ManualClock, SystemClock
 from loki_py.base.runtime.tasks import end_task
-from loki_py.cluster.protocols import POLLS_VERSION, Discard, InstanceLost, PushResult
+from loki_py.cluster.protocols import POLLS_VERSION, InstanceLost, PushResult
 from loki_py.cluster.replicas.partials import counts_of
 from loki_py.cluster.transport import grpc_names as names
 from loki_py.cluster.transport import pool as pool_module
@@ -80,28 +79,11 @@ async def test_pushed_batch_arrives_as_it_was_sent():
     assert arrived.metadata["trace"].to_pylist() == ["t", None, ""]
 
 
-async def test_rejections_refer_to_stream_indices_of_the_pushed_batch():
-    """A rejected stream is identified by its index in the sender's batch."""
-    ingester = FakeIngester()
-    ingester.result = PushResult(
-        {0: LimitExceeded("too fast")}, [Discard("rate_limited", 2, 20, 0)]
-    )
-    rows = batch_of([(A, 1, "a"), (B, 2, "b")]).take(pa.array([1]).to_numpy())
-    async with served(ingester, reads={"calls": 3}) as (client, _):
-        response = await client.push(group_of("t", rows))
-
-    assert list(response.rejected) == [1]
-    assert isinstance(response.rejected[1], LimitExceeded)
-    assert response.rejected[1].status == 429
-    assert response.discards == [Discard("rate_limited", 2, 20, 1)]
-
-
 async def test_chunks_of_a_leaving_ingester_arrive_like_a_push():
-    """As in a push, rejections use the stream indices of the sender's batch."""
     ingester = FakeIngester()
-    ingester.result = PushResult({0: LimitExceeded("too many streams")})
-    rows = batch_of([(A, 1, "a"), (B, 2, "b")]).take(pa.array([1]).to_numpy())
-    async with served(ingester, reads={"calls": 3}) as (client, _):
+    ingester.result = PushResult({1: LimitExceeded("too many streams")})
+    rows = batch_of([(A, 1, "a"), (B, 2, "b")])
+    async with served(ingester) as (client, _):
         response = await client.push(group_of("t", rows, PushKind.HANDOVER))
 
     assert list(response.rejected) == [1]
@@ -311,7 +293,7 @@ async def test_message_of_another_version_is_rejected_with_a_clear_error():
     """A newer peer learns why its message was rejected."""
     async with served(FakeIngester()) as (_, server):
         channel = grpc.aio.insecure_channel(f"127.0.0.1:{server.port}")
-        call = channel.unary_unary(names.method_of("Push"))
+        call = channel.unary_unary(names.method_of("PushGroup"))
         with pytest.raises(grpc.aio.AioRpcError) as refused:
             await call(b"LP\x02\x00\x00\x00\x00\x00")
         await channel.close()
