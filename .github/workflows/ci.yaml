@@ -4,6 +4,7 @@ name: CI
 on:
   push:
     branches: [main]
+    tags: ["v*"]
   pull_request:
   schedule:
     - cron: "17 2 * * *"
@@ -57,3 +58,27 @@ jobs:
           curl --fail --silent --data-binary 'first line' "$api/loki/api/v1/lines?label=app=ci"
           curl --fail --silent --get --data-urlencode 'query={app="ci"}' "$api/loki/api/v1/query_range" |
             grep --quiet 'first line'
+      - name: Save the image of a release
+        if: github.ref_type == 'tag'
+        run: |
+          docker tag loki-py "loki-py:$(scripts/version)"
+          docker save --output loki-py-image.tar "loki-py:$(scripts/version)"
+      - uses: actions/upload-artifact@v4
+        if: github.ref_type == 'tag'
+        with:
+          name: image
+          path: loki-py-image.tar
+
+  wheels:
+    if: github.ref_type == 'tag'
+    runs-on: ubuntu-latest
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v4
+      - name: Check that the tag names the version
+        run: test "$GITHUB_REF_NAME" = "v$(scripts/version)"
+      - run: python3 -m pip wheel --no-deps --wheel-dir dist . ./python-client
+      - uses: actions/upload-artifact@v4
+        with:
+          name: wheels
+          path: dist/*.whl
