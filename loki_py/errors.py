@@ -1,4 +1,4 @@
-"""Every exception loki_py raises on purpose.
+"""The exceptions that packages share; more specific ones are beside their code.
 
     LokiError
     ├── RequestRejected            client error; never retried             -> HTTP 4xx
@@ -35,7 +35,7 @@ Each exception carries its HTTP status; `api.http.errors` turns them into respon
 
 
 class LokiError(Exception):
-    """Base of every exception that loki_py raises on purpose."""
+    """Base of the failures that are reported to a client or an operator."""
 
 
 class RequestRejected(LokiError):

@@ -97,3 +97,10 @@ def test_pages_that_source_files_name_exist():
 
     assert len(named) > 10
     assert named - FILES == set()
+
+
+def test_decision_on_kernels_lists_all_of_them():
+    [page] = ROOT.glob("docs/decisions/0014-*")
+    kernels = {path.name for path in ROOT.glob("loki_py/base/kernels/*.c")}
+
+    assert set(re.findall(r"`(\w+\.c)`", page.read_text())) == kernels

@@ -11,7 +11,7 @@ from launcher.member import PROGRAM
 
 DOCS = Path(__file__).parents[2] / "docs"
 PAGES = {path.name: path.read_text() for path in DOCS.rglob("*.md")}
-UNITS = {
+UNITS = {"store": (DOCS.parent / "deploy/loki-py.service").read_text()} | {
     name: block
     for name, page in PAGES.items()
     for block in re.findall(r"(?s)```ini\n(.*?)```", page)
@@ -31,11 +31,10 @@ def test_systemd_accepts_the_unit(page, tmp_path):
     assert (done.returncode, unit.name in done.stderr) == (0, False), done.stderr
 
 
-@pytest.mark.parametrize("page", ["install.md", "cluster-setup.md"])
-def test_unit_may_write_the_audit_file_of_the_examples(page):
+def test_unit_may_write_the_audit_file_of_the_examples():
     """With `DynamicUser`, everything is read-only except the unit's own folders."""
     parents = {"State": "/var/lib", "Logs": "/var/log"}
-    folders = re.findall(r"(?m)^(State|Logs)Directory=(.+)", UNITS[page])
+    folders = re.findall(r"(?m)^(State|Logs)Directory=(.+)", UNITS["store"])
     files = re.findall(r"audit_file: (/\S+)", "".join(PAGES.values()))
 
     assert files

@@ -33,8 +33,10 @@ TEMPORARY = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
 
 
 @pytest.mark.parametrize("name", FILES)
-def test_page_shows_each_file_in_full(name):
-    assert f"\n{FILES[name]}```" in PAGE
+def test_page_shows_in_full_or_names_each_file(name):
+    is_named = name in {"loki-py.service", "nginx.conf"}
+
+    assert (f"deploy/{name}" if is_named else f"\n{FILES[name]}```") in PAGE
 
 
 def commands_below(heading):
