@@ -66,6 +66,9 @@ HEAD_STATES_MAX = 4
 """Digests are cached for this many sizes of a head: concurrent queries have different
 snapshots, and need their digests in any order."""
 
+HEAD_IDLE_S_MAX = 300
+"""How long the unused digests of a head are kept; most such heads have been cut."""
+
 LATEST_ROWS_MAX = 2_048
 """A selection's arrivals are taken from this many of the latest rows of a head."""
 
@@ -106,7 +109,7 @@ class DigestCache:
 
     def __init__(self) -> None:
         self._cached = Lru[RangeDigests](CACHED_DIGESTS_MAX)
-        self._heads = Lru[_States](CACHED_DIGESTS_MAX)
+        self._heads = Lru[_States](CACHED_DIGESTS_MAX, idle_s_max=HEAD_IDLE_S_MAX)
         self._selected = Lru[RangeDigests](SELECTED_DIGESTS_MAX)
         self._joined: dict[str, _Key] = {}
 

@@ -2,12 +2,14 @@
 
 import contextlib
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 from fakes.ingesters import batch_of, group_of
 from fakes.memory_store import MemoryStore
 from prometheus_client import CollectorRegistry
 
+from loki_py.base.runtime import lru
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.config.schema import Config
@@ -247,3 +249,18 @@ async def test_cached_digests_stay_correct_for_other_streams_times_and_new_files
             assert await select_digests(ingester, b) == expected_digests(
                 ROWS[1:count:2]
             )
+
+
+async def test_digests_of_idle_heads_leave_the_cache(tmp_path, monkeypatch):
+    time = SimpleNamespace(monotonic=lambda: 0)
+    monkeypatch.setattr(lru, "time", time)
+    async with started(tmp_path) as ingester:
+        await ingester.push(group_of("t", batch_of(ROWS[:30])))
+        await select_digests(ingester)
+        await ingester.flush()
+
+        time.monotonic = lambda: module.HEAD_IDLE_S_MAX + 1
+        await ingester.push(group_of("t", batch_of(ROWS[30:])))
+        await select_digests(ingester)
+
+        assert [[*states] for states in ingester._digests._heads.values()] == [[50]]
