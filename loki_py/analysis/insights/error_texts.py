@@ -77,7 +77,8 @@ class ErrorPatterns:
 
 def error_patterns_of(lines: pl.DataFrame, cells: pl.DataFrame) -> ErrorPatterns:
     """Return the patterns of a sample whose lines have `message` and `template`."""
-    bare, quoted = _in_text(lines, _BARE_ERROR), _in_text(lines, _QUOTED_ERROR)
+    named = lines.filter(pl.col("line").str.contains(rf'{_ERROR}[="\\]'))
+    bare, quoted = _in_text(named, _BARE_ERROR), _in_text(named, _QUOTED_ERROR)
     errors = pl.concat([bare, _in_fields(cells), quoted])
     errors = errors.filter(~pl.col("text").str.contains(_NO_ERROR))
     errors = errors.unique("row", keep="first", maintain_order=True)

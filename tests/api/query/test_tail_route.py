@@ -258,6 +258,19 @@ async def test_close_frame_gives_the_reason_the_tail_ended(server, end, reason):
 
 
 @pytest.mark.parametrize(
+    ("end", "key"), [(DataUnreadable("gone"), "error"), (KeyError("bug"), "exc_info")]
+)
+async def test_only_an_unexpected_failure_is_logged_with_a_traceback(server, end, key):
+    server.tails.end = end
+
+    with capture_logs() as events:
+        await server.socket().run()
+
+    [event] = [each for each in events if each["event"] == "tail failed"]
+    assert {"error", "exc_info"} & {*event} == {key}
+
+
+@pytest.mark.parametrize(
     ("tenants", "status", "ended"),
     [
         ("b", 403, "p has no access to tenant 'a'"),
