@@ -2,6 +2,7 @@
 
 import { isAborted, pointsOf, requestLoki } from "./api.js";
 import { nameOf } from "./chart.js";
+import { mistakeIn } from "./diagnosis.js";
 import { el, showToast, svg } from "./dom.js";
 import { isMetric } from "./logql.js";
 import { confirmed, openDialog } from "./popup.js";
@@ -34,9 +35,12 @@ export async function openAlert(query) {
   const inputs = inputsOf(receivers.webhooks);
   const [trial, rule] = [el("div.trial", { role: "status" }), el("pre.code")];
   const problem = el("p.problem", { role: "alert" });
+  const mistake = el("p.refused", { role: "status" });
+  mistakeIn(query, rangeOf(state)).then((text) => mistake.append(text));
   const content = el(
     "div.alert",
     rowsOf(query, inputs, receivers),
+    mistake,
     trial,
     el("details", el("summary", "The rule"), rule),
     problem,

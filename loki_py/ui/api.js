@@ -2,7 +2,7 @@
 
 import { warn } from "./dom.js";
 import { levelOf } from "./levels.js";
-import { partsOf } from "./logql.js";
+import { logPart, partsOf } from "./logql.js";
 import { chosenParams, mark, STRICT, saysPartial } from "./partial.js";
 import { state } from "./state.js";
 import { durationOf, nsOf } from "./time.js";
@@ -131,7 +131,7 @@ export function countingQuery(query, by, stepMs) {
   const { stages = [] } = partsOf(query) ?? {};
   // Group by `__error__` too, so that lines on which a stage fails are also counted.
   const labels = stages.some(({ tokens }) => tokens[0].text === "|") ? [...by, "__error__"] : by;
-  return `sum by (${labels.join(", ")}) (count_over_time(${query} [${durationOf(stepMs)}]))`;
+  return `sum by (${labels.join(", ")}) (count_over_time(${logPart(query)} [${durationOf(stepMs)}]))`;
 }
 
 /** Return the histogram bars of a query, as [{ms, counts: {error: 3}}]; `ms` is a bar's start. */

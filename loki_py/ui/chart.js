@@ -71,18 +71,25 @@ export function drawChart(
     width = Math.max(300, host.clientWidth - 28);
     chart.setAttribute("viewBox", `0 0 ${width} ${HEIGHT}`);
     const visible = shown.filter(({ isShown }) => isShown);
-    const isBars = shape === "bars";
+    // Bars are stacked, which negative values cannot be.
+    const isBars =
+      shape === "bars" && visible.every(({ points }) => points.every(([, v]) => !(v < 0)));
     const tops = times.map((ms) => visible.map(({ values }) => values.get(ms) || 0));
     const max = Math.max(
       ...tops.map((all) => (isBars ? all.reduce((a, b) => a + b, 0) : Math.max(0, ...all))),
       0,
     );
-    const top = niceTop(max);
-    const y = (value) => HEIGHT - BOTTOM - (value / top) * (HEIGHT - BOTTOM - 10);
+    const min = isBars ? 0 : Math.min(...tops.map((all) => Math.min(0, ...all)));
+    const [bottom, top] = [min < 0 ? -niceTop(-min) : 0, niceTop(max)];
+    const y = (value) =>
+      HEIGHT - BOTTOM - ((value - bottom) / (top - bottom)) * (HEIGHT - BOTTOM - 10);
     const marks = isBars
       ? barsOf(visible, times, x, y)
       : visible.map((each) => lineOf(each, times, x, y));
-    chart.replaceChildren(...axesOf(top, times, width, x, y, amountOf ?? compactOf), ...marks);
+    chart.replaceChildren(
+      ...axesOf([bottom, top], times, width, x, y, amountOf ?? compactOf),
+      ...marks,
+    );
   };
   frame.addEventListener("pointermove", (event) => {
     const part = (event.clientX - chart.getBoundingClientRect().left - LEFT) / (width - LEFT - 8);
@@ -147,10 +154,11 @@ const barsOf = (series, times, x, y) =>
 const compactOf = (value) =>
   value.toLocaleString("en", { notation: "compact", maximumSignificantDigits: 4 });
 
-function axesOf(top, times, width, x, y, valueText) {
-  const rows = [0, 0.25, 0.5, 0.75, 1].flatMap((part) => [
-    svg("path.rule", { d: `M${LEFT} ${y(part * top)}H${width}` }),
-    svg("text", { x: LEFT - 6, y: y(part * top) + 4, "text-anchor": "end" }, valueText(part * top)),
+function axesOf([bottom, top], times, width, x, y, valueText) {
+  const values = [0, 0.25, 0.5, 0.75, 1].map((part) => bottom + part * (top - bottom));
+  const rows = values.flatMap((value) => [
+    svg("path.rule", { d: `M${LEFT} ${y(value)}H${width}` }),
+    svg("text", { x: LEFT - 6, y: y(value) + 4, "text-anchor": "end" }, valueText(value)),
   ]);
   const ticks = ticksOf(times[0], times.at(-1), width / 90);
   const place = (ms) => ({ x: x(ms), y: HEIGHT - 4, "text-anchor": "middle" });

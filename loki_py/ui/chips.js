@@ -1,7 +1,7 @@
 /** The query builder: a chip for each condition, and menus to add more. */
 
 import { labelNames, labelValues } from "./complete.js";
-import { conditionsOf, withoutCondition } from "./conditions.js";
+import { conditionsOf } from "./conditions.js";
 import { button, byId, el, link } from "./dom.js";
 import { estimateOf, insightsOf, topValuesOf } from "./insights.js";
 import { ALL, logPart, quote, withMatcher, withStage, withValue } from "./logql.js";
@@ -17,7 +17,7 @@ export function drawChips(query, change) {
   const chipOf = (condition) => {
     const { text, tests, isMatcher } = condition;
     const another = ({ currentTarget }) => chooseValue(currentTarget, tests[0].name, query, change);
-    const remove = () => change(withoutCondition(query, condition));
+    const remove = async () => (await import("./corrections.js")).removeCondition(query, condition);
     return el(
       "span.chip",
       isMatcher ? button(text, another, { title: "Choose another value" }) : el("span", text),

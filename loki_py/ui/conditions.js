@@ -9,6 +9,7 @@ import {
   partsOf,
   quote,
   replaced,
+  SEPARATOR,
   tokensOf,
   unquote,
 } from "./logql.js";
@@ -26,6 +27,9 @@ const FILTERS = {
 const OPERATOR = /^(=[=~]?|![=~]|[<>]=?)$/;
 const GUARD = /^\|\s*__error__\s*(=\s*""|!=\s*"LabelFilterErr")$/;
 const PARSER = /^\| (json$|logfmt$|regexp )/;
+/** Parts of the filters of patterns; see `analysis/insights/`. */
+const MESSAGE_EDGE = /\(\?:\^\|"\)|\(\?:"\|\$\)/g;
+const NO_ERROR = String.raw`(?i)^\PL*(?:true|false|`;
 
 /** Return the conditions of a query's first selector and its pipeline, in their order.
  * @returns {Condition[]}
@@ -51,14 +55,16 @@ export function conditionsOf(query) {
 /** Return whether a stage is one that the UI adds so that filters on fields work. */
 function isSupport(stages, at) {
   const afterParsers = stages.slice(at).find(({ text }) => !PARSER.test(text));
-  return afterParsers?.text === DROP_ERRORS || LINE_STAGES.includes(stages[at].text);
+  return (
+    afterParsers?.text === DROP_ERRORS || [...LINE_STAGES, SEPARATOR].includes(stages[at].text)
+  );
 }
 
 /** Return the query without a condition, and without supporting stages that are then unused. */
 export function withoutCondition(query, condition) {
   const rest = replaced(query, condition);
   const { stages = [], start } = partsOf(rest) ?? {};
-  const unused = stages.filter((_, at) => isSupport(stages, at));
+  const unused = stages.filter(({ text }, at) => text !== SEPARATOR && isSupport(stages, at));
   const mayUseFields = (stage) => stage.tokens[0].text === "|" && !unused.includes(stage);
   const isUsed = start > 0 || stages.some((s) => s.start > unused[0]?.start && mayUseFields(s));
   return isUsed ? rest : unused.reduceRight((text, stage) => replaced(text, stage), rest);
@@ -94,12 +100,17 @@ const comparisonsIn = (tokens) =>
 
 /** Return the text that a regex matches, with `*` for any text; "" if it is not that simple. */
 export function literalOf(regex) {
-  const body = regex.replace(/^\(\?is?\)/, "");
-  if (!/^(\\[\Wb]|\.\*|[^\\.*+?^${}()|[\]])+$/.test(body)) return "";
-  return body.replace(/\\(.)|\.\*/g, (_, letter = "*") => (letter === "b" ? "" : letter));
+  const body = regex
+    .replace(/^\(\?[is]+\)/, "")
+    .replace(MESSAGE_EDGE, "")
+    .replace(/^(\.\*)?\(\?s:(.*)\)(\.\*)?$/s, "$1$2$3");
+  if (!/^(\\[\Wb]|\\S\+|\.\*|[^\\.*+?^${}()|[\]])+$/.test(body)) return "";
+  return body.replace(/\\S\+|\\(.)|\.\*/g, (_, letter = "*") => (letter === "b" ? "" : letter));
 }
 
 function testName({ name, op, value }) {
+  if (op[1] === "~" && (value === ".+" || value.startsWith(NO_ERROR)))
+    return `has ${(op === "=~") === (value === ".+") ? "" : "no "}${name}`;
   const text = (op[1] === "~" && literalOf(value.replace(PAIR_SIGN, ":"))) || value;
   const [, inner] = (text !== value && /^\*(.+)\*$/s.exec(text)) || [];
   const subject = name === LINE ? "line" : name;

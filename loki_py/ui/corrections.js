@@ -1,10 +1,45 @@
-/** Puts another field or value into a condition, and runs the query. A search stays a search. */
+/** Changes or removes a condition, and runs the query. A search stays a search. */
 
 import { searchableFields } from "./complete.js";
+import { conditionsOf, withoutCondition } from "./conditions.js";
 import { escaped, quote, replaced, withStage } from "./logql.js";
 import { splitSearch, translate } from "./search.js";
 import { go, state } from "./state.js";
 import { parseSearch, termsOf } from "./terms.js";
+
+/** A longer search becomes LogQL when a condition is removed. */
+const WORDS_MAX = 30;
+
+/** @param {Condition} condition */
+export async function removeCondition(query, condition) {
+  const rest = withoutCondition(query, condition);
+  go((await searchFor(rest)) ?? { query: rest });
+}
+
+/** Return the state of the typed search without some adjacent words, if that gives the query. */
+async function searchFor(query) {
+  const { logql, terms } = splitSearch(state.search);
+  const words = terms.match(/\S+\s*/g) ?? [];
+  const keyOf = (text) =>
+    String(
+      conditionsOf(text)
+        .map((each) => each.text)
+        .sort(),
+    );
+  let fields = null;
+  const fieldsOf = (selector) => {
+    fields ??= searchableFields(selector);
+    return fields;
+  };
+  for (let count = 1; count <= words.length && words.length <= WORDS_MAX; count++) {
+    for (let at = 0; at + count <= words.length; at++) {
+      const typed = `${logql} ${words.toSpliced(at, count).join("")}`.trim();
+      const found = await translate(typed, fieldsOf).catch(() => null);
+      if (found && keyOf(found.query) === keyOf(query)) return found;
+    }
+  }
+  return null;
+}
 
 /**
  * @param {Condition} condition

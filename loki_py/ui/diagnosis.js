@@ -2,15 +2,15 @@
 
 import { linesOf } from "./api.js";
 import { labelNames, labelValues } from "./complete.js";
-import { conditionsOf, literalOf, withoutCondition } from "./conditions.js";
-import { correctField, correctValue } from "./corrections.js";
+import { conditionsOf, literalOf } from "./conditions.js";
+import { correctField, correctValue, removeCondition } from "./corrections.js";
 import { el, link } from "./dom.js";
-import { drawFields, VALUES_MAX } from "./fields.js";
+import { VALUES_MAX } from "./fields.js";
 import { estimateOf, insightsOf, topValuesOf } from "./insights.js";
-import { ALL, isMetric, logPart, partsOf } from "./logql.js";
+import { ALL, escaped, logPart, partsOf, quote, replaced, unquote } from "./logql.js";
 import { nearestOf } from "./nearest.js";
-import { go, state } from "./state.js";
-import { counted, nsOf } from "./time.js";
+import { go } from "./state.js";
+import { counted, countOf, nsOf, numberOf } from "./time.js";
 import { amountsOf } from "./units.js";
 
 /** Each condition costs a query, so those of longer queries are not tried. */
@@ -19,17 +19,26 @@ const EXPLAINED_FIELDS_MAX = 4;
 const CANDIDATES_MAX = 1_000;
 const SUGGESTIONS_MAX = 5;
 
-/** Say which condition removes the last lines, and show their fields in the sidebar.
+/** Return a notice if a query finds nothing because it cannot see a field; otherwise "".
+ *
+ * This is for views in which nothing, or a 0, would read like an all-clear. */
+export async function mistakeIn(query, range, signal, { hasLinks = false } = {}) {
+  const found = partsOf(query) && (await diagnose(query, range, signal).catch(() => null));
+  if (!found?.isMistake || signal?.aborted) return "";
+  if (hasLinks) return el("div.reason", found.parts);
+  return `No sampled line has the field that ${found.condition.text} tests. Check its name.`;
+}
+
+/** Say which condition removes the last lines; `isEmpty` if the query is known to have none.
  * @param {TimeRange} range
- * @returns {Promise<{parts?: HTMLElement[], isMistake?: boolean, hasLines?: boolean}>}
- * `isMistake` if the condition cannot see its field; `hasLines` if some lines pass all conditions
+ * @returns {Promise<Diagnosis>}
  */
-export async function diagnose(query, range, signal) {
-  const { condition, before } = await findCondition(query, range, signal);
-  if (!condition) return { hasLines: Boolean(before) };
+export async function diagnose(query, range, signal, { isEmpty = false } = {}) {
+  const hasLines = (lines) => hasLinesIn(lines, range, signal);
+  const { condition, before } = await findCondition(query, hasLines, isEmpty);
+  if (!condition) return { before };
   const limits = { limit: VALUES_MAX, field_limit: CANDIDATES_MAX };
   const sample = await insightsOf("fields", before, range, signal, limits);
-  drawFields(sample, before, `Before the condition ${condition.text}`);
   const fields = new Map(sample.fields.map((field) => [field.name, field]));
   for (const name of await labelNames(partsOf(before).selector))
     if (!fields.has(name)) fields.set(name, { name, source: "label", parsers: [] });
@@ -38,24 +47,41 @@ export async function diagnose(query, range, signal) {
   const advice = await Promise.all(
     tests.slice(0, EXPLAINED_FIELDS_MAX).map((test) => adviceOn(test, context)),
   );
-  const remove = () => go({ query: withoutCondition(query, condition) });
+  const remove = () => removeCondition(query, condition);
   const summary = el(
     "p",
     "The condition ",
     el("code.condition", condition.text),
-    ` removes the last ${counted(sample.lines, "line")}. `,
+    ` removes the ${counted(sample.lines, "remaining line")}. `,
     tests[0]?.op !== "" && link("Remove it", remove),
   );
   const isMistake = tests.some((test) => !isReachable(fields.get(test.name), condition));
-  return { parts: [summary, ...advice.flat().filter(Boolean)], isMistake };
+  const parts = [summary, ...advice.flat(), await alternativeTo(context, hasLines)].filter(Boolean);
+  return { condition, before, sample, parts, isMistake };
+}
+
+async function hasLinesIn(query, { fromMs, toMs }, signal) {
+  const page = { start: nsOf(fromMs), end: nsOf(toMs), limit: 1, isNewestFirst: true };
+  return (await linesOf(query, page, signal)).entries.length > 0;
+}
+
+/** Offer a line filter that ignores the letter case, if that finds lines. */
+async function alternativeTo({ query, condition, before }, hasLines) {
+  const { tokens = [] } =
+    partsOf(query).stages.find(({ start }) => start === condition.start) ?? {};
+  if (tokens.length !== 2 || tokens[0].text !== "|=") return null;
+  const stage = `|~ ${quote(`(?i)${escaped(unquote(tokens[1].text))}`)}`;
+  const use = link("Ignore the case", () => go({ query: replaced(query, condition, stage) }));
+  return (
+    (await hasLines(`${before} ${stage}`)) &&
+    el("p", "Some lines have this text in another case. ", use)
+  );
 }
 
 /** Return the first condition that no line passes, and the log query `before` it, if that has lines.
  *
  * Conditions are added one by one: a query stops at its first line, so only the last reads all. */
-async function findCondition(query, { fromMs, toMs }, signal) {
-  const page = { start: nsOf(fromMs), end: nsOf(toMs), limit: 1, isNewestFirst: true };
-  const hasLines = async (lines) => (await linesOf(lines, page, signal)).entries.length > 0;
+async function findCondition(query, hasLines, isEmpty) {
   const { start, selector, linesEnd } = partsOf(query);
   const conditions = conditionsOf(query);
   if (conditions.length > CONDITIONS_MAX) return {};
@@ -69,18 +95,17 @@ async function findCondition(query, { fromMs, toMs }, signal) {
     }
     return {};
   }
-  const isGraph = state.view === "graph" || isMetric(query); // it can be empty despite lines
   for (const condition of conditions.filter(({ isMatcher }) => !isMatcher)) {
     if (condition.start >= linesEnd && condition.tests[0]?.op !== "") break;
-    const before = query.slice(start, condition.start);
+    const before = logPart(query.slice(start, condition.start));
     const next =
       condition.start < linesEnd
         ? query.slice(start, condition.end)
         : `${before} | ${condition.tests[0].name}!=""`; // what `unwrap` needs
-    const isKnownEmpty = condition.end === linesEnd && !isGraph;
-    if (isKnownEmpty || !(await hasLines(next))) return { condition, before: before.trimEnd() };
+    const isKnownEmpty = condition.end === linesEnd && isEmpty;
+    if (isKnownEmpty || !(await hasLines(next))) return { condition, before };
   }
-  return isGraph ? { before: logPart(query) } : {};
+  return isEmpty ? {} : { before: logPart(query) };
 }
 
 /** Return whether a field exists, and the condition can see it where it stands. */
@@ -93,18 +118,27 @@ async function adviceOn(test, context) {
   const [field, name] = [fields.get(test.name), el("code", test.name)];
   const use = (text, other) => link(text, () => correctField(query, condition, test, other));
   const others = [...fields.keys()].filter((each) => each !== test.name);
+  const hasValue = (each) => fields.get(each).values?.some(({ value }) => value === test.value);
+  const nearest = nearestOf(test.name, others);
   const similar = listOf(
     "Similar fields:",
-    nearestOf(test.name, others).map((each) => use(each, fields.get(each))),
+    [...new Set([...nearest.filter(hasValue), ...nearest])].map((each) =>
+      use(each, fields.get(each)),
+    ),
   );
   if (!field) {
     const lines = sample.sampled ? `the ${counted(sample.sampleLines, "sampled line")}` : "them";
     return [el("p", `None of ${lines} has the field `, name, "."), similar];
   }
-  if (isReachable(field, condition)) return [await valuesOf(field, test, context), similar];
+  if (isReachable(field, condition)) {
+    const lacking = sample.lines - field.lines;
+    const counts = `${estimateOf(lacking, sample.sampled)} of the ${countOf(sample.lines)} lines`;
+    const coverage = lacking > 0 && el("p", "The field ", name, ` is missing from ${counts}.`);
+    return [coverage, await valuesOf(field, test, context), similar];
+  }
   const [why, remedy] = condition.isMatcher
     ? [" is not a stream label. ", "Filter by the field"]
-    : [" needs a parser before the condition. ", "Add it"];
+    : [" is not parsed before the condition, or is dropped. ", "Add a parser"];
   return [el("p", "The field ", name, why, use(remedy, field))];
 }
 
@@ -112,7 +146,9 @@ async function adviceOn(test, context) {
 async function valuesOf(field, test, { query, condition, before, sample, range, signal }) {
   const name = el("code", field.name);
   if (/[<>]/.test(test.op) && field.percentiles) {
-    const [min, max] = [field.percentiles.min, field.percentiles.max].map(amountsOf(field));
+    const [min, max] = [field.percentiles.min, field.percentiles.max].map(
+      field.type === "number" ? numberOf : amountsOf(field),
+    );
     const hasUnit = Number.isNaN(Number(test.value));
     const differs = hasUnit === (field.type === "number");
     const advice = differs ? ` Write the value ${hasUnit ? "without" : "with"} a unit.` : "";
@@ -124,7 +160,7 @@ async function valuesOf(field, test, { query, condition, before, sample, range, 
   const known = [...new Set([...counts.keys(), ...rare.slice(0, CANDIDATES_MAX)])];
   const nearest = nearestOf((test.op[1] === "~" && literalOf(test.value)) || test.value, known);
   const use = (value) =>
-    link([value, counts.has(value) && el("span.note", ` ${counts.get(value)}`)], () =>
+    link([value, counts.has(value) && el("span.note", ` (${counts.get(value)}×)`)], () =>
       correctValue(query, condition, test, value),
     );
   const title = [nearest.length ? "Similar values of " : "Values of ", name, ":"];

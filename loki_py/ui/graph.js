@@ -2,15 +2,16 @@
 
 import { pointsOf } from "./api.js";
 import { drawChart } from "./chart.js";
+import { mistakeIn } from "./diagnosis.js";
 import { el } from "./dom.js";
 import { countsBy } from "./insights.js";
-import { isMetric, partsOf, withCondition, withMatcher, withParsers } from "./logql.js";
+import { isMetric, logPart, partsOf, withCondition, withMatcher, withParsers } from "./logql.js";
 import { filterButtons } from "./patterns.js";
 import { state } from "./state.js";
 import { counted, durationOf } from "./time.js";
 import { amountsOf } from "./units.js";
 
-const PERCENTILES = [50, 90, 99];
+const PERCENTILES = [99, 90, 50];
 const UNWRAPPED = { duration: "duration", bytes: "bytes" };
 
 /** Draw the graph that the UI state describes; return the query's statistics.
@@ -22,6 +23,9 @@ export async function drawGraph(host, query, range, signal) {
     const { series, stats } = await pointsOf(query, range, signal);
     const filtersOf = (labels) => legendFilters(query, labels, "");
     drawChart(host, series, range, { shape: state.shape, filtersOf });
+    const isZero = series.every(({ points }) => points.every(([, value]) => !value));
+    if (series.length && isZero)
+      host.prepend(await mistakeIn(query, range, signal, { hasLinks: true }));
     return stats;
   }
   const [name = "detected_level", source = "metadata"] = state.by.split("|").filter(Boolean);
@@ -45,7 +49,7 @@ async function drawCounts(host, query, { name, source }, range, signal) {
 
 async function drawPercentiles(host, query, name, range, signal) {
   const value = UNWRAPPED[state.stat] ? `${UNWRAPPED[state.stat]}(${name})` : name;
-  const samples = `${query} | unwrap ${value} | __error__="" [${durationOf(range.stepMs)}]`;
+  const samples = `${logPart(query)} | unwrap ${value} | __error__="" [${durationOf(range.stepMs)}]`;
   const ends = { ...range, fromMs: range.fromMs + range.stepMs };
   const results = await Promise.all(
     PERCENTILES.map((rank) =>

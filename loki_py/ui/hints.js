@@ -3,6 +3,7 @@
 import { linesOf, request, requestLoki } from "./api.js";
 import { diagnose } from "./diagnosis.js";
 import { byId, el, link } from "./dom.js";
+import { drawFields } from "./fields.js";
 import { ALL, isMetric, logPart, partsOf, tokensOf } from "./logql.js";
 import { refusalsHint } from "./refusals.js";
 import { go, state } from "./state.js";
@@ -72,14 +73,18 @@ export async function explainEmptyResult(host, query, range, refresh, signal) {
       el("h2", "No lines here"),
       el("p", "Nothing in this range matches the query. ", all),
       reason,
-      /\b(and|or|not) /i.test(state.search) ? el("p", OPERATORS_HINT) : "",
+      /\b(and|or|not) /.test(state.search) ? el("p", OPERATORS_HINT) : "",
       refused,
     );
   if (!readsOneRange(query)) return host.replaceChildren(el("h2", "No values here"));
   drawEmpty();
-  const { parts = [], isMistake, hasLines: isGraphEmpty } = await diagnose(query, range, signal);
-  const why = isMetric(query) ? "the expression gives no value" : "the field has no number";
-  if (isGraphEmpty)
+  const isEmpty = state.view !== "graph" && !isMetric(query); // a graph can be empty despite lines
+  const found = await diagnose(query, range, signal, { isEmpty });
+  const { condition, before, sample, parts = [], isMistake } = found;
+  const [name] = state.by.split("|");
+  const why = isMetric(query) ? "the expression gives no value" : `none has a number in ${name}`;
+  if (condition) drawFields(sample, before, `Before the condition ${condition.text}`);
+  else if (before)
     return host.replaceChildren(el("h2", "No values here"), el("p", `Lines match, but ${why}.`));
   reason.append(...parts);
   if (isMetric(query) && parts.length) return;

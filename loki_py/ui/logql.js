@@ -1,7 +1,7 @@
 /** A minimal LogQL parser for the web UI: tokenizes, splits and edits queries. */
 
 const TOKEN =
-  /(?<space>\s+)|(?<comment>#.*)|(?<string>"(?:\\.|[^"\\])*"?|`[^`]*`?)|(?<number>\d[\w.]*)|(?<name>[A-Za-z_][\w:.]*)|(?<sign>\|[=~>]|![=~>]|=[=~]|[<>]=|.)/gsu;
+  /(?<space>\s+)|(?<comment>#[^\n]*)|(?<string>"(?:\\.|[^"\\])*"?|`[^`]*`?)|(?<number>\d[\w.]*)|(?<name>[A-Za-z_][\w:.]*)|(?<sign>\|[=~>]|![=~>]|=[=~]|[<>]=|.)/gsu;
 
 /** Stages that are complete without an argument. */
 export const PARSERS = ["json", "logfmt", "unpack", "decolorize"];
@@ -12,6 +12,9 @@ export const ALL = '{service_name=~".+"}';
 /** LogQL's `or` joins only label filters. For `word OR field:value`, this label holds the line. */
 export const LINE = "_line";
 export const LINE_STAGES = [`| label_format ${LINE}="{{__line__}}"`, `| drop ${LINE}`];
+
+/** Passes all lines. Without it, `| drop name != "x"` would be one stage. */
+export const SEPARATOR = '|= ""';
 
 const ANYTHING = /^\.[+*]$/;
 // Nested quantifiers are fast in RE2 but can hang a browser's backtracking engine.
@@ -124,14 +127,24 @@ export function replaced(query, { start, end }, text = "") {
     else left = left.trimEnd();
   }
   const result = left + text + right;
-  return /^\s*{\s*}/.test(result) ? result.replace(/{\s*}/, ALL) : result;
+  const parts = !text && partsOf(result);
+  // A selector needs one matcher that an absent label fails.
+  const isPositive = ({ op, value }) => (op[0] === "=") === !["", ".*"].includes(value);
+  if (!parts || parts.matchers.some(isPositive)) return result;
+  const all = ALL.slice(1, -1) + (parts.matchers.length ? ", " : "");
+  return result.slice(0, parts.inner) + all + result.slice(parts.inner);
 }
 
 /** Return the query with one more stage at the end of its pipeline. */
 export function withStage(query, stage) {
   const parts = partsOf(query || ALL);
   const text = query || ALL;
-  return parts ? `${text.slice(0, parts.linesEnd)} ${stage}${text.slice(parts.linesEnd)}` : text;
+  if (!parts) return text;
+  const last = parts.stages.find(({ end }) => end === parts.linesEnd);
+  const bare = stage.startsWith(SEPARATOR) ? stage.slice(SEPARATOR.length).trim() : stage;
+  const added =
+    bare[0] === "!" && last?.tokens.at(-1).kind === "name" ? `${SEPARATOR} ${bare}` : bare;
+  return `${text.slice(0, parts.linesEnd)} ${added}${text.slice(parts.linesEnd)}`;
 }
 
 /** Return the query with a matcher added; an old matcher that becomes redundant is replaced. */

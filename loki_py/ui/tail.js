@@ -1,10 +1,11 @@
 /** The live tail: streams new lines over a WebSocket and reconnects without a gap. */
 
 import { CATEGORIZE_HEADERS, entriesOf, keyOf, linesAfter, linesOf, urlOf } from "./api.js";
+import { mistakeIn } from "./diagnosis.js";
 import { button, el, link, warn } from "./dom.js";
 import { highlightRegexOf } from "./logql.js";
 import { state } from "./state.js";
-import { nsOf } from "./time.js";
+import { nsOf, rangeOf } from "./time.js";
 
 const LINES_MAX = 20_000;
 const EVICTED_LINES = 5_000;
@@ -26,6 +27,9 @@ export async function follow(list, bar, query, signal) {
       signal,
     );
   await probe();
+  mistakeIn(query, rangeOf({ from: "now-1h", to: "now" }), signal).then(
+    (text) => text && warn(text),
+  );
   let refusals = 0;
   let [isPaused, wanted, waiting, known, last] = [false, "", [], null, null];
   const arrivals = [];

@@ -74,6 +74,17 @@ interface FieldTest {
   value: string;
 }
 
+/** Why a query has no lines. Without a `condition`, `before` is set if it does have some. */
+interface Diagnosis {
+  condition?: Condition;
+  /** The log query up to the condition, and its response from `insights/fields`. */
+  before?: string;
+  sample?: object;
+  parts?: HTMLElement[];
+  /** The condition cannot see a field that it tests. */
+  isMistake?: boolean;
+}
+
 /** A part of a search: a group, which has `join` and `children`, or a term. */
 interface SearchNode {
   join?: string;

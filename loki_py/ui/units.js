@@ -46,7 +46,11 @@ export const graphOf = (field, isPercentiles = isMeasurement(field)) => ({
  * @returns {(amount: number) => string}
  */
 export function amountsOf({ name, type }) {
-  if (type === "duration") return (s) => (s < 1 ? `${numberOf(s * 1e3)} ms` : `${numberOf(s)} s`);
+  if (type === "duration") return durationText;
   const unit = type === "bytes" ? "B" : unitOf(name);
+  const perSecond = { ns: 1e9, µs: 1e6 }[unit];
+  if (perSecond) return (amount) => durationText(amount / perSecond);
   return unit === "B" ? sizeOf : (amount) => `${numberOf(amount)} ${unit}`.trim();
 }
+
+const durationText = (s) => (s < 1 ? `${numberOf(s * 1e3)} ms` : `${numberOf(s)} s`);

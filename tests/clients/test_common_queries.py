@@ -11,7 +11,7 @@ from loki_py.client import Client, Entry
 
 PAGE = (Path(__file__).parents[2] / "docs/query/common-queries.md").read_text()
 QUERIES = dict(re.findall(r"(?m)^# (.+)\n(.+(?:\n  .+)*)", PAGE))
-FAILED, SLOW, MISSING = re.findall(r"(?m)^(?:api|jobs|nginx) +(.+)", PAGE)
+FAILED, SLOW, MISSING = PAGE.partition("```text\n")[2].splitlines()[:3]
 PROBE = FAILED.replace("/pay", "/health").replace("900", "5")
 FINE = '{"level":"info","route":"/pay","user":"u2","http":{"status":200},"took_ms":100}'
 LINES = {
@@ -21,7 +21,7 @@ LINES = {
 }
 EXPECTED = {
     "Errors of all services": [FAILED, PROBE],
-    "A word in any case, without another": [FAILED],
+    "A word, ignoring case, but no health checks": [FAILED],
     "Server errors": [FAILED, PROBE],
     "Slow jobs": [SLOW],
     "One trace, by structured metadata": ["sent"],

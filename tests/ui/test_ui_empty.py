@@ -5,7 +5,7 @@ import time
 
 import pytest
 from playwright.sync_api import expect
-from ui.conftest import push, query_in, search, state_of, violations
+from ui.conftest import push, query_in, search, violations
 
 from bench.support.server import Server
 
@@ -14,11 +14,24 @@ MISTAKES = [
     # What is typed, a part of the explanation, the link, and the text that it gives.
     (
         "service:port status>=500",
-        "status ≥ 500 removes the last 30 lines. Remove itNone of them has the field",
+        "status ≥ 500 removes the 30 remaining lines. Remove itNone of them has",
         "http_resp_status",
         "service:port http_resp_status>=500",
     ),
-    ("status>=500", "status is 1 to 1", "http_resp_status", "http_resp_status>=500"),
+    (
+        "status>=500",
+        "missing from 30 of the 31 lines.status is 1 to 1",
+        "http_resp_status",
+        "http_resp_status>=500",
+    ),
+    (
+        "(done OR tookMs>5) app:x* call",
+        "app like x*",
+        "Remove it",
+        "(done OR tookMs>5) call",
+    ),
+    ('{app="x", app!="y"}', "app = x", "Remove it", '{service_name=~".+", app!="y"}'),
+    (f'# a\n{PORT} |= "DONE" # b', "in another case", "Ignore the case", None),
     ("latency>900", "the field latency", "tookMs", "tookMs>900"),
     ("mesg:done", "the field mesg", "msg", "msg:done"),
     ("service:portt call", "Similar values of", "port", "service=port call"),
@@ -26,10 +39,10 @@ MISTAKES = [
     ('{app="Port", app!="x"}', "app = Port", "port", '{app="port", app!="x"}'),
     ('{application="port"}', "the field application", "Remove it", None),
     ('{msg="call done"}', "not a stream label", "Filter by the field", None),
-    (PORT + " | tookMs>5", "needs a parser", "Add it", None),
+    (PORT + " | tookMs>5", "is not parsed", "Add a parser", None),
     (
         PORT + " tookMs>5s",
-        "is 100 ms to 1,000 ms. Write the value without",
+        "is 100 to 1,000. Write the value without",
         "Remove it",
         PORT,
     ),
@@ -101,12 +114,41 @@ def test_metric_query_without_values_is_explained(open_page):
     expect(page.locator("#view")).to_contain_text("Lines match, but the expression")
 
 
+def test_alert_tail_and_flat_zero_warn_of_a_missing_field(open_page):
+    query = f"{PORT} | json | stauts>=500"
+    page = open_page(query=f"sum(rate({query} [5m])) or vector(0)")
+    expect(page.locator(".reason")).to_contain_text("http_resp_status")
+
+    page = open_page(query=query, view="live")
+    expect(page.locator("#wrong")).to_contain_text("No sampled line has the field")
+    page.locator("#alert").click()
+    expect(page.get_by_role("dialog")).to_contain_text("No sampled line has the field")
+
+
+def test_exclusion_works_after_a_stage_that_takes_matchers(open_page):
+    page = open_page(query=f"{PORT} | drop pod # note", view="patterns")
+
+    page.get_by_label("Without this pattern").first.click()
+
+    expect(page.locator("#counts b")).to_have_text("11")
+    expect(page.locator("span.chip").last).to_contain_text(
+        "does not contain call begun"
+    )
+
+
+def test_axis_includes_negative_values(open_page):
+    page = open_page(query="vector(0) - 20")
+
+    expect(page.locator(".chart text").first).to_have_text("-20")
+
+
 def test_chips_show_what_was_typed_and_take_their_parsers_with_them(open_page):
     page = open_page()
     for typed, chip in {
         "msg:done": "msg contains done",
         "begun OR tookMs>5": "line contains begun or (tookMs > 5)",
         "-tookMs>5": "tookMs is no number or tookMs ≤ 5",
+        "-tookMs:*": "has no tookMs",
         "tookMs>=5": "tookMs ≥ 5",
     }.items():
         search(page, f"{PORT} {typed}")
@@ -116,7 +158,7 @@ def test_chips_show_what_was_typed_and_take_their_parsers_with_them(open_page):
 
     page.get_by_label("Remove tookMs ≥ 5").click()
 
-    assert state_of(page)["query"] == PORT
+    expect(query_in(page)).to_have_value(PORT)
 
 
 def test_graphs_of_a_field_have_its_unit_and_only_its_lines(open_page):

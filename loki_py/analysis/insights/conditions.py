@@ -23,6 +23,8 @@ class Condition:
         title: what users see instead of `name`, if the name means nothing to them.
         error: in a test of the line, a further one of the field with its error. The
             template of the message may then be empty.
+        absent: for a message that other lines have with an error, the tests that
+            those fields hold none.
     """
 
     name: str
@@ -31,6 +33,7 @@ class Condition:
     parsers: Collection[str] = ()
     title: str = ""
     error: "Condition | None" = None
+    absent: tuple["Condition", ...] = ()
 
     @property
     def value(self) -> str:
@@ -81,16 +84,18 @@ def filter_of(*conditions: Condition, negated: bool = False) -> str:
 
 
 def _pattern_filter(pattern: Condition, *, negated: bool) -> str:
-    template, error = pattern.operand, pattern.error
-    if error is None:
-        return f"{'!~' if negated else '|~'} {message_regex(template)}"
+    template = pattern.operand
+    tests = (pattern.error,) if pattern.error else pattern.absent
+    if not tests:
+        # Directly after `| drop name`, a `!~` would be a part of that stage.
+        return ('|= "" !~ ' if negated else "|~ ") + message_regex(template)
     if not template:
-        return filter_of(error, negated=negated)
+        return filter_of(*tests, negated=negated)
     if not negated:
-        return f"|~ {message_regex(template)} {filter_of(error)}"
+        return f"|~ {message_regex(template)} {filter_of(*tests)}"
     # LogQL's `or` joins only label filters, so a label has to hold the line.
     message = Condition(_LINE, "=~", f"(?s).*{_message_in_line(template)}.*")
-    either = filter_of(error, message, negated=True)
+    either = filter_of(*tests, message, negated=True)
     return f'| label_format {_LINE}="{{{{__line__}}}}" {either} | drop {_LINE}'
 
 

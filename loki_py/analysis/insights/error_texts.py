@@ -4,13 +4,15 @@ Structured loggers print a fixed message, and the cause in a field beside it.
 """
 
 import re
+from collections import defaultdict
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import polars as pl
 
 from loki_py.analysis.insights.conditions import Condition
 from loki_py.analysis.insights.templates import (
+    ANY_TEXT,
     REST_MARK,
     masked,
     messages_of,
@@ -20,13 +22,13 @@ from loki_py.analysis.insights.traceback_forms import FRAME, exception_in
 from loki_py.model.batch import EntryBatch
 
 ERRORS_MAX = 20
-"""The errors of one message that have patterns of their own: the most frequent."""
+"""The errors of one message that have patterns of their own; rarer ones share one."""
 
 ERROR_VARIANTS_MAX = 8
 """Errors that differ in one word, such as the name of a backend, are different causes
 unless there are more than this many."""
 
-_ERROR = "(?:err|error|exc|exception)"
+_ERROR = "(?:err|errors?|exc|exception|thrown)"
 _STACK = "stack(?:_?trace)?|traceback"
 _NAMES = [
     f"(?i)(?:^|_)(?:{each})(?:_extracted)?$"
@@ -47,10 +49,11 @@ is_error_field = re.compile(
 _NO_ERROR = r"(?i)^\PL*(?:true|false|null|nil|none|undefined)?\PL*$"
 _IN_TEXT = "error_in_text"
 _QUOTED_ERROR = (
-    rf'(?:"{_ERROR}\\?": ?|\s{_ERROR}=)\\?"(?P<{_IN_TEXT}>[^"\\].*?)\\?"'
-    r'(?:, ?\\?"|\}|\s[\w.-]+=|\\n"|\s*$)'
+    rf'(?:"{_ERROR}(?:_value)?\\?": ?\[?|\s{_ERROR}=)'
+    rf'\\?"(?P<{_IN_TEXT}>[^"\\].*?)\\?"'
+    r'(?:, ?\\?"|[}\]]|\s[\w.-]+=|\\n"|\s*$)'
 )
-"""Matches where no parser applies: JSON after a header, or a line within JSON."""
+"""Matches where no parser applies: in arrays, after a header, or in a wrapped line."""
 
 _BARE_ERROR = rf'^[^"]*?\s{_ERROR}=(?P<{_IN_TEXT}>[^"\s\\]\S*(?: [^=\s]+)+)(?:\s|$)'
 """Matches several words without quotes, of which logfmt would take only the first."""
@@ -74,10 +77,19 @@ class ErrorPatterns:
         """Return the condition of a key, or else of a message's template."""
         return self.conditions.get(key) or Condition("", "|>", key)
 
+    def exclusive_condition_of(self, key: str) -> Condition:
+        """Like `condition_of`, but a message alone matches no line with an error."""
+        parsers = defaultdict[str, set[str]](set)
+        for each in self.conditions.values():
+            if each.error and each.operand == key:
+                parsers[each.error.name].update(each.error.parsers)
+        absent = (Condition(n, "=~", _NO_ERROR, (*p,)) for n, p in parsers.items())
+        return replace(self.condition_of(key), absent=tuple(absent))
+
 
 def error_patterns_of(lines: pl.DataFrame, cells: pl.DataFrame) -> ErrorPatterns:
     """Return the patterns of a sample whose lines have `message` and `template`."""
-    named = lines.filter(pl.col("line").str.contains(rf'{_ERROR}[="\\]'))
+    named = lines.filter(pl.col("line").str.contains(rf'{_ERROR}[_="\\]'))
     bare, quoted = _in_text(named, _BARE_ERROR), _in_text(named, _QUOTED_ERROR)
     errors = pl.concat([bare, _in_fields(cells), quoted])
     errors = errors.filter(~pl.col("text").str.contains(_NO_ERROR))
@@ -85,19 +97,24 @@ def error_patterns_of(lines: pl.DataFrame, cells: pl.DataFrame) -> ErrorPatterns
     errors = _without_own_text(errors.join(lines, "row", maintain_order="left"))
     errors = errors.with_columns(
         error=templates_of(errors["text"], variants_max=ERROR_VARIANTS_MAX)
-    ).with_columns(key=pl.concat_str(_KEY, separator="\0"))
-    patterns = (
-        errors.group_by("key", *_KEY)
-        .agg(pl.col("parser").unique().sort(), pl.sum("weight"))
-        .sort("weight", "key", descending=[True, False])
     )
+    ranked = errors.group_by(_KEY).agg(pl.sum("weight")).sort(-pl.col("weight"), *_KEY)
     is_frequent = pl.int_range(pl.len()).over("template") < ERRORS_MAX
-    patterns = patterns.filter(is_frequent | (pl.col("template") == ""))
+    ranked = ranked.select(*_KEY, is_kept=is_frequent | (pl.col("template") == ""))
+    errors = (
+        errors.join(ranked, _KEY, maintain_order="left")
+        .with_columns(
+            error=pl.when("is_kept").then("error").otherwise(pl.lit(ANY_TEXT))
+        )
+        .with_columns(key=pl.concat_str(_KEY, separator="\0"))
+    )
+    patterns = errors.group_by("key", *_KEY, maintain_order=True).agg(
+        pl.col("parser").unique().sort()
+    )
     conditions = {}
-    for key, template, name, text, parsers, _ in patterns.iter_rows():
+    for key, template, name, text, parsers in patterns.iter_rows():
         error = Condition(name, "|>", text, tuple(filter(None, parsers)))
         conditions[key] = Condition("", "|>", template, error=error)
-    errors = errors.join(patterns, "key", "semi").select("row", "key")
     keys = lines.select("row").join(errors, "row", "left", maintain_order="left")
     return ErrorPatterns(keys["key"], conditions)
 
@@ -129,7 +146,7 @@ def _in_fields(cells: pl.DataFrame) -> pl.DataFrame:
         pl.when(has_frames & exception.is_not_null())
         .then(before.fill_null("") + exception + REST_MARK)
         .when(~name.str.contains(f"(?i){_STACK}") | exception.is_not_null())
-        .then(value.str.replace(r"(?s)[\r\n].*", REST_MARK))
+        .then(value.str.replace_all(r"(?s)^\s+|[\r\n].*", REST_MARK))
     )
     found = found.sort("rank", name.str.len_chars(), "name", "row")
     is_in_line = pl.col("source") == "parsed"

@@ -26,7 +26,9 @@ def top_patterns(sample: Sample, *, patterns_max: int) -> list[dict[str, Any]]:
     top = sums.sort("weight", "template", descending=[True, False]).head(patterns_max)
     return [
         _described(
-            sample, errors.condition_of(template), lines.filter(template=template)
+            sample,
+            errors.exclusive_condition_of(template),
+            lines.filter(template=template),
         )
         for template in top["template"]
     ]

@@ -30,6 +30,7 @@ TITLE_WORDS = 4
 
 # Private-use characters mark a number to extract, a variable word and a truncated tail.
 _NUMBER_MARK, _WORD_MARK, REST_MARK = "\U0010fffb", "\U0010fffc", "\U0010fffd"
+ANY_TEXT = _WORD_MARK + REST_MARK
 _NUMBER = (
     rf"(?:[A-Za-z_]+:)?(?P<{NUMBER}>-?[0-9]+(?:\.[0-9]+)?(?:[nuµm]?s)?)[A-Za-z%/.:]*"
 )
@@ -151,7 +152,7 @@ def with_number_marked(template: str, word: int) -> tuple[str, str]:
 
 def pattern_of(template: str) -> str:
     """Return a template as users see it."""
-    return template.replace(_WORD_MARK, WILDCARD).replace(REST_MARK, WILDCARD)
+    return re.sub(f"{ANY_TEXT}|[{_WORD_MARK}{REST_MARK}]", WILDCARD, template)
 
 
 def regex_of(template: str) -> str:

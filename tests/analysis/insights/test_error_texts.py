@@ -17,6 +17,10 @@ LOGGERS = {
     "logfmt": lambda e: f'msg="call failed" err={json.dumps(e)}',
     "no message": lambda e: f"caller=a.go:3 err={json.dumps(e)} try=1",
     "unquoted": lambda e: f"10:00:00 ERROR call failed error={e} try=1 port=a",
+    "array": lambda e: json.dumps({"msg": "call failed", "errors": [e]}),
+    "objects": lambda e: json.dumps(
+        {"event": "call failed", "exception": [{"exc_type": "E", "exc_value": e}]}
+    ),
     "dotted": lambda e: json.dumps({"message": "call failed", "error.message": e}),
     "object": lambda e: json.dumps(
         {"err": {"type": "Error", "message": e}, "msg": "call failed"}
@@ -24,7 +28,7 @@ LOGGERS = {
     "stack": lambda e: json.dumps(
         {"err": {"type": "Error", "stack": f"Error: {e}{FRAME}"}, "msg": "call failed"}
     ),
-    "two lines": lambda e: json.dumps({"msg": "call failed", "reason": f"{e}\nbye"}),
+    "two lines": lambda e: json.dumps({"msg": "call failed", "reason": f"\n{e}\nbye"}),
     "header": lambda e: f"10:00:00\tERROR\tcall failed\t{json.dumps({'error': e})}",
     "wrapped": lambda e: json.dumps({"log": LOGGERS["logfmt"](e) + "\n"}),
     "metadata": lambda _: "call failed",
@@ -63,7 +67,7 @@ def test_each_cause_is_one_finding_and_the_largest_is_first(logger):
 
 @pytest.mark.parametrize("logger", LOGGERS)
 def test_each_cause_is_a_pattern_whose_filters_divide_the_lines(logger):
-    entries = [*failures(logger), line("port", NOW, "call failed")]
+    entries = [*failures(logger), failure(NOW, None)]
 
     found = patterns(entries)
 
@@ -73,6 +77,7 @@ def test_each_cause_is_a_pattern_whose_filters_divide_the_lines(logger):
         sampled(entries, NOW, END, stages=found[0][key]).total
         for key in ("filter", "exclude")
     ] == [40, len(entries) - 40]
+    assert sampled(entries, NOW, END, stages=found[-1]["exclude"]).total == 115
 
 
 def test_traceback_in_an_error_object_is_named_after_its_text_not_its_type():
@@ -81,6 +86,16 @@ def test_traceback_in_an_error_object_is_named_after_its_text_not_its_type():
     [found] = findings(traffic() + usual + failures("stack"))
 
     assert found["value"] == "<_>Error: cannot reach <_> (ship <_>)<_>"
+
+
+def test_pattern_can_be_excluded_after_a_stage_that_takes_matchers():
+    entries = [line("port", NOW, text) for text in ("ebb", "flood")]
+
+    stages = f"| drop pod {patterns(entries)[0]['exclude']}"
+
+    assert sampled(entries, NOW, END, stages=stages).lines["line"].to_list() == [
+        "flood"
+    ]
 
 
 def test_excluding_a_pattern_keeps_its_error_under_another_message():
@@ -101,14 +116,16 @@ def test_field_without_an_error_changes_no_pattern(error):
     ]
 
 
-def test_errors_that_all_differ_are_counted_under_their_message():
+def test_errors_that_all_differ_share_one_pattern():
     words = map("".join, itertools.product(string.ascii_lowercase, "abc"))
     entries = [failure(NOW + n, word) for n, word in enumerate(words)]
 
     first = patterns(entries)[0]
 
-    assert (first["pattern"], first["lines"]) == ("call failed", 78 - ERRORS_MAX)
-    assert [each["value"] for each in findings(traffic() + entries)] == ["call failed"]
+    assert (first["pattern"], first["lines"]) == ("call failed: <_>", 78 - ERRORS_MAX)
+    assert [each["value"] for each in findings(traffic() + entries)] == [
+        first["pattern"]
+    ]
 
 
 @pytest.mark.parametrize("logger", ["json", "metadata"])
