@@ -33,6 +33,8 @@ class Rule(ABC):
             after `ended_s`.
         destroys: whether entries may be permanently deleted once the rule has been in
             force for the delete delay.
+        inherited_s: since when entries have been hidden by the rules that this one
+            replaced. Their delete delay goes on if this rule hides them too.
     """
 
     since_s: float
@@ -40,6 +42,7 @@ class Rule(ABC):
     ended_s: float = math.inf
     spared: set[Entry] = field(default_factory=set)
     destroys: bool = True
+    inherited_s: dict[Entry, float] = field(default_factory=dict)
 
     @property
     def has_ended(self) -> bool:
@@ -230,6 +233,19 @@ class TenantModel:
                 self.safe -= hidden - rule.spared
         if isinstance(rule, DeleteRequest):
             self.lifted.append(rule)
+
+    def hand_over(self, rule: Rule, *, ripe_s: float) -> None:
+        """Pass on for how long a limit has hidden entries; before it is forgotten.
+
+        Those that have been hidden since `ripe_s` may be destroyed.
+        """
+        hidden = rule.hidden(self.sent.values(), self.clocks_ns()[1]) - rule.spared
+        since_s = {e: rule.inherited_s.get(e, rule.since_s) for e in hidden}
+        with self.changing():
+            self.safe -= {e for e in hidden if since_s[e] <= ripe_s}
+        for other in self.rules_of(type(rule)):
+            if other.since_s >= rule.ended_s:
+                other.inherited_s = since_s | other.inherited_s
 
     def bounds(self) -> Bounds:
         earliest_ns, latest_ns = self.clocks_ns()

@@ -168,14 +168,16 @@ def _forget_ended_rules(world: World) -> None:
         return
     wait_for_overrides(world)
     run_compactors(world)
-    undone_s = SCHEDULER.now_s
+    ripe_s = SCHEDULER.now_s - world.config.compactor.grace_ns / 1e9
     if world.setup.is_cluster:
         wait_for_index(world)
     for tenant, rule in ended:
-        is_ripe = (undone_s - rule.since_s) * 1e9 >= world.config.compactor.grace_ns
+        is_ripe = rule.since_s <= ripe_s
         # A processed delete request may have destroyed entries before the delete delay.
         if isinstance(rule, DeleteRequest):
             is_ripe = bool(rule.id) and (is_ripe or was_processed(world, tenant, rule))
+        elif rule.destroys:
+            tenant.hand_over(rule, ripe_s=ripe_s)
         tenant.forget(rule, has_destroyed=rule.destroys and is_ripe)
 
 
