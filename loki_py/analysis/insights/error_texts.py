@@ -81,7 +81,7 @@ class ErrorPatterns:
         """Like `condition_of`, but a message alone matches no line with an error."""
         parsers = defaultdict[str, set[str]](set)
         for each in self.conditions.values():
-            if each.error and each.operand == key:
+            if key and each.error and each.operand == key:
                 parsers[each.error.name].update(each.error.parsers)
         absent = (Condition(n, "=~", _NO_ERROR, (*p,)) for n, p in parsers.items())
         return replace(self.condition_of(key), absent=tuple(absent))

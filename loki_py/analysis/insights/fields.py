@@ -16,6 +16,9 @@ VALUE_CHARS_MAX = 2_000
 TYPE_SHARE_MIN = 0.9
 """A field is numeric if at least this share of its values are."""
 
+_HAS_VALUE = ~pl.col("value").is_in(["-", "null", "None", "N/A"])
+"""Placeholders, as in access logs, do not count for a field's type."""
+
 PERCENTILES = {"min": 0.0, "p50": 0.5, "p90": 0.9, "p99": 0.99, "max": 1.0}
 
 
@@ -42,14 +45,15 @@ class SampledField:
 
 def commonest_fields(cells: pl.DataFrame, count: int) -> list[SampledField]:
     """Return the `count` fields that occur in the most lines."""
+    types = pl.col("type").filter(_HAS_VALUE)
     summary = (
         cells.group_by("name")
         .agg(
             pl.col("weight").sum().round(),
             pl.max("source"),
             pl.col("parser").unique().sort(),
-            pl.col("type").mode().min(),
-            share=pl.col("type").unique_counts().max() / pl.len(),
+            types.mode().min(),
+            share=(types.unique_counts().max() / _HAS_VALUE.sum()).fill_null(0),
         )
         .sort("weight", "name", descending=[True, False])
         .head(count)
@@ -102,7 +106,7 @@ def _described(field: SampledField, total: float, values_max: int) -> dict[str, 
             }
         )
     numbers, percentiles = field.numbers, None
-    if len(numbers) >= TYPE_SHARE_MIN * len(field.cells):
+    if len(numbers) >= TYPE_SHARE_MIN * len(field.cells.filter(_HAS_VALUE)) > 0:
         found = quantiles_of(numbers, list(PERCENTILES.values()))
         percentiles = dict(zip(PERCENTILES, found, strict=True))
     return {

@@ -7,6 +7,7 @@ import pytest
 from fakes.entry_batches import batch_of
 
 from loki_py.analysis.insights.changes import changes_of
+from loki_py.analysis.insights.fields import top_values
 from loki_py.analysis.insights.reservoir import Reservoir
 from loki_py.analysis.insights.sample import sample_of
 from loki_py.logql.parser import parse
@@ -261,3 +262,13 @@ def test_faults_rank_above_a_larger_shift_of_traffic():
 @pytest.mark.parametrize("times_s", [[1], [1, 450], [399, 399, 399], [1, 2, 450, 451]])
 def test_a_few_lines_are_no_finding(times_s):
     assert summary([line("a", at_s, "") for at_s in times_s]) == []
+
+
+def test_placeholders_leave_a_field_numeric():
+    entries = [line("web", NOW, f"took={each} user=-") for each in "-1-2-3"]
+
+    found = top_values(sampled(entries, NOW, END), name="", fields_max=9, values_max=1)
+
+    took, user = (each for each in found if each["source"] == "parsed")
+    assert (took["type"], took["percentiles"]["p50"]) == ("number", 2)
+    assert (user["type"], user["percentiles"]) == ("string", None)

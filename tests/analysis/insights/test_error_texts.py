@@ -98,6 +98,13 @@ def test_pattern_can_be_excluded_after_a_stage_that_takes_matchers():
     ]
 
 
+def test_pattern_of_empty_lines_is_not_that_of_errors_without_a_message():
+    entries = [failure(NOW, "gone", "no message"), line("port", NOW, "ebb")]
+    entries += [line("port", NOW + n, "") for n in range(3)]
+
+    assert sampled(entries, NOW, END, stages=patterns(entries)[0]["exclude"]).total == 2
+
+
 def test_excluding_a_pattern_keeps_its_error_under_another_message():
     other = line("port", NOW, '{"msg": "retry", "error": "say \\"`x`\\""}')
     entries = [failure(NOW + n, 'say "`x`"') for n in range(3)] + [other]
