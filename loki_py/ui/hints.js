@@ -79,8 +79,10 @@ export async function explainEmptyResult(host, query, range, refresh, signal) {
   if (!readsOneRange(query)) return host.replaceChildren(el("h2", "No values here"));
   drawEmpty();
   const isEmpty = state.view !== "graph" && !isMetric(query); // a graph can be empty despite lines
-  const found = await diagnose(query, range, signal, { isEmpty });
-  const { condition, before, sample, parts = [], isMistake } = found;
+  // Limits such as `required_labels` may reject the wider queries.
+  const found = await diagnose(query, range, signal, { isEmpty }).catch(() => null);
+  if (signal.aborted) return;
+  const { condition, before, sample, parts = [], isMistake } = found ?? {};
   const [name] = state.by.split("|");
   const why = isMetric(query) ? "the expression gives no value" : `none has a number in ${name}`;
   if (condition) drawFields(sample, before, `Before the condition ${condition.text}`);
@@ -124,8 +126,9 @@ export async function explainEmptyResult(host, query, range, refresh, signal) {
   if (entries.length) host.append(el("p", "The newest line that matches is from ", timeLink, "."));
   else if (window !== recent)
     host.append(el("p", "The newest lines of this store are older than ", timeLink, "."));
-  // After a mistaken field, this would read like an all-clear.
-  else if (!isMistake) host.append(el("p", "No line of the last 30 days matches either."));
+  // A field may have another name or unit in some lines, so this would be a false all-clear.
+  else if (found && !isMistake && (!condition?.tests.length || condition.isMatcher))
+    host.append(el("p", "No line of the last 30 days matches either."));
 }
 
 function readsOneRange(query) {
