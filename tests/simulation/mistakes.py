@@ -11,10 +11,12 @@ from simulation.steps import NODES, NotPossible, Violation, in_cluster, step
 from simulation.world import World
 
 from loki_py.ingester.own_holder import REFRESH_NS
+from loki_py.ring.mirror import GRACE_HEARTBEATS
 
 BUCKET = "common.storage.s3.bucketnames"
-NOTICE_S = 30
-"""The time in which a healthy cluster must report a mistake."""
+NOTICE_S = 15
+"""The time in which a healthy cluster must report a mistake, once it has stopped
+waiting for the heartbeats of killed processes."""
 
 ALONE = {
     "target": "write,read",
@@ -59,7 +61,8 @@ def misconfigure(world, rng, *, node, how, wrong):
         "setting": {"auth_enabled": "false"},
     }
     with _misconfigured(world, chosen, how, mistakes[wrong]):
-        SCHEDULER.sleep(NOTICE_S)
+        period_s = world.config.common.ring.heartbeat_period_ns / 1e9
+        SCHEDULER.sleep(GRACE_HEARTBEATS * period_s + NOTICE_S)
         if wrong == "setting":
             _check_all_warn(world)
         else:
