@@ -152,7 +152,8 @@ class Server:
         if self.token is not None:
             headers[self.auth_header] = f"Bearer {self.token}"
         elif self.auth is not None:
-            headers[self.auth_header] = basic_auth(":".join(self.auth))
+            user, password = self.auth
+            headers[self.auth_header] = basic_auth(f"{user}:{password}")
         return {**headers, **self.headers}
 
     def tls(self) -> ssl.SSLContext | None:

@@ -54,6 +54,12 @@ def proxy():
         thread.join()
 
 
+def test_user_may_be_a_number():
+    headers = Server("http://store.test", auth=(123, "secret")).sent_headers()
+
+    assert base64.b64decode(headers["Authorization"].split()[1]) == b"123:secret"
+
+
 def test_dots_in_a_path_are_not_resolved(proxy):
     server = Server("http://store.test", proxy=proxy.url)
 
