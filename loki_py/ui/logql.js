@@ -125,6 +125,7 @@ export function replaced(query, { start, end }, text = "") {
     if (/^\s*,/.test(right)) right = right.replace(/^\s*,\s*/, "");
     else if (/^\s*}/.test(right)) left = left.replace(/,?\s*$/, "");
     else left = left.trimEnd();
+    if (/^\s*!/.test(right) && tokensOf(left).at(-1)?.kind === "name") left += ` ${SEPARATOR}`;
   }
   const result = left + text + right;
   const parts = !text && partsOf(result);

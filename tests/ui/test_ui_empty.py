@@ -161,6 +161,16 @@ def test_chips_show_what_was_typed_and_take_their_parsers_with_them(open_page):
     expect(query_in(page)).to_have_value(PORT)
 
 
+def test_removing_a_chip_does_not_join_its_neighbours(open_page):
+    page = open_page(query=f'{PORT} | drop pod |= "done" != "begun"')
+
+    page.get_by_label("Remove contains done").click()
+
+    expect(page.locator("span.chip > :first-child")).to_have_text(
+        ["app = port", "drop pod", "does not contain begun"]
+    )
+
+
 def test_graphs_of_a_field_have_its_unit_and_only_its_lines(open_page):
     page = open_page(query=PORT)
     rows = page.locator("#view tbody tr")
