@@ -31,6 +31,15 @@ def test_systemd_accepts_the_unit(page, tmp_path):
     assert (done.returncode, unit.name in done.stderr) == (0, False), done.stderr
 
 
+@pytest.mark.parametrize("page", ["install.md", "cluster-setup.md"])
+def test_configuration_chooses_the_data_directory(page):
+    """An option of the unit would override a member's own directory."""
+    (folder,) = re.findall(r"StateDirectory=(.+)", UNITS["store"])
+
+    assert "--data-dir" not in UNITS["store"]
+    assert f"path_prefix: /var/lib/{folder}" in PAGES[page]
+
+
 def test_unit_may_write_the_audit_file_of_the_examples():
     """With `DynamicUser`, everything is read-only except the unit's own folders."""
     parents = {"State": "/var/lib", "Logs": "/var/log"}
