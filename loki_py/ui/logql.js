@@ -124,8 +124,9 @@ export function replaced(query, { start, end }, text = "") {
   if (!text) {
     if (/^\s*,/.test(right)) right = right.replace(/^\s*,\s*/, "");
     else if (/^\s*}/.test(right)) left = left.replace(/,?\s*$/, "");
-    else left = left.trimEnd();
-    if (/^\s*!/.test(right) && tokensOf(left).at(-1)?.kind === "name") left += ` ${SEPARATOR}`;
+    else if (tokensOf(left.trimEnd()).at(-1)?.kind !== "comment") left = left.trimEnd();
+    const last = tokensOf(left).findLast(({ kind }) => !["space", "comment"].includes(kind));
+    if (/^\s*!/.test(right) && last?.kind === "name") left += ` ${SEPARATOR}`;
   }
   const result = left + text + right;
   const parts = !text && partsOf(result);

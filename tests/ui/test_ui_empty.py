@@ -161,8 +161,9 @@ def test_chips_show_what_was_typed_and_take_their_parsers_with_them(open_page):
     expect(query_in(page)).to_have_value(PORT)
 
 
-def test_removing_a_chip_does_not_join_its_neighbours(open_page):
-    page = open_page(query=f'{PORT} | drop pod |= "done" != "begun"')
+@pytest.mark.parametrize("gap", [" ", " # a comment\n"])
+def test_removing_a_chip_does_not_join_its_neighbours(open_page, gap):
+    page = open_page(query=f'{PORT} | drop pod{gap}|= "done" != "begun"')
 
     page.get_by_label("Remove contains done").click()
 
