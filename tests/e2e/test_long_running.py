@@ -117,7 +117,8 @@ def check_costs(first, last):
     assert last.descriptors <= first.descriptors + 10
     assert last.threads <= first.threads + 10
     assert last.maps <= first.maps + HOT_FILES
-    assert last.local_files <= 2 * HOT_FILES
+    # Each block file has a flush record; the others are the journal and the mark.
+    assert last.local_files <= 2 * HOT_FILES + 2
     assert last.series == pytest.approx(first.series, abs=50)
     assert last.memory_kib <= 1.2 * first.memory_kib
     assert last.query_ns <= 2 * first.query_ns

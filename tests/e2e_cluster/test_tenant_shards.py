@@ -5,10 +5,13 @@ import time
 import pytest
 from e2e_cluster.harness import Cluster
 
-STREAMS_MAX = 200
+STREAMS_MAX = 2_000
+"""With fewer, the hash often leaves an ingester over a tenth more than its share."""
+
 SETTINGS = {
     "common.replication_factor": "1",
     "limits_config.max_global_streams_per_user": str(STREAMS_MAX),
+    "limits_config.max_query_series": str(2 * STREAMS_MAX),
     "runtime_config.period": "100ms",
 }
 
