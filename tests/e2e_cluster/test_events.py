@@ -28,6 +28,7 @@ pytestmark = pytest.mark.nightly
 
 REPAIR_S_MAX = 120
 RELEASED = "6369808a"
+TOO_OLD = "c6be589c"
 ZONES = "common.ring.zone_awareness_enabled"
 ZONE = "common.ring.instance_availability_zone"
 FACTOR = "common.replication_factor"
@@ -440,16 +441,19 @@ def test_querier_cut_off_from_etcd_fails_queries_once_writers_are_added(new_clus
 
 @pytest.fixture(scope="module")
 def released(tmp_path_factory):
-    """Return the command prefix that runs the last release from Git history."""
-    folder, root = tmp_path_factory.mktemp("released"), Path(__file__).parents[2]
-    command = ["git", "-C", root, "archive", RELEASED, "loki_py"]
+    return prefix_of(RELEASED, tmp_path_factory.mktemp("released"))
+
+
+def prefix_of(commit, folder):
+    """Return the command prefix that runs a release from Git history."""
+    command = ["git", "-C", Path(__file__).parents[2], "archive", commit, "loki_py"]
     archive = subprocess.run(command, capture_output=True)
     if archive.returncode:
-        pytest.skip(f"the repository lacks the commit {RELEASED}")
+        pytest.skip(f"the repository lacks the commit {commit}")
     subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True)
     # Without this, the release would report the version of the installed package.
-    (info := folder / f"loki_py-{RELEASED}.dist-info").mkdir()
-    (info / "METADATA").write_text(f"Name: loki-py\nVersion: 0+{RELEASED}\n")
+    (info := folder / f"loki_py-{commit}.dist-info").mkdir()
+    (info / "METADATA").write_text(f"Name: loki-py\nVersion: 0+{commit}\n")
     return "env", f"PYTHONPATH={folder}"
 
 
@@ -546,6 +550,35 @@ def test_disk_lost_during_an_upgrade_is_repaired_and_no_request_fails(
 
     report("lost disk during an upgrade", load, whole_s)
     assert_no_request_failed(load)
+
+
+def test_upgrade_that_skips_a_release_halts_until_all_have_stopped(
+    new_cluster, tmp_path
+):
+    cluster, old = new_cluster(is_quick=True), prefix_of(TOO_OLD, tmp_path)
+    first, *others = nodes = [Node(cluster, name, {"target": "all"}) for name in "abc"]
+    for node in nodes:
+        node.prefix, cluster.nodes[node.name] = old, node
+    cluster.heal()
+    with first.api() as api:
+        assert api.push([({"app": "pay"}, [(time.time_ns(), "kept")])]).status == 204
+
+    def readiness():
+        with contextlib.suppress(OSError), first.api() as api:
+            return api.get("/ready").text
+        return ""
+
+    assert first.stop() == 0
+    first.prefix = ()
+    first.spawn()
+    until(lambda: "runs 0.2.0 or an earlier release" in readiness())
+
+    for node in others:
+        assert node.stop() == 0
+        node.prefix = ()
+    cluster.heal()
+    with first.api() as api:
+        assert api.total('sum(count_over_time({app="pay"}[1h]))') == 1
 
 
 def test_delete_request_is_processed_while_ingesters_flush(new_cluster):
