@@ -178,7 +178,8 @@ def _weights_of(rng: random.Random, setup: Setup, theme: Theme) -> dict[str, flo
     weights = {n: w for n, w in weights.items() if KINDS[n].follows in {"", *weights}}
     rare = [name for name in weights if KINDS[name].share < 1]
     focus = theme.kinds or rng.sample(rare, min(len(rare), FOCUS_KINDS))
-    return {n: w * (FOCUS_FACTOR if n in focus else 1) for n, w in weights.items()}
+    factor = FOCUS_FACTOR * theme.boost
+    return {n: w * (factor if n in focus else 1) for n, w in weights.items()}
 
 
 def _setup_of(rng: random.Random, seed: int, theme: Theme) -> Setup:

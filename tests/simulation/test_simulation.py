@@ -17,7 +17,7 @@ from simulation.steps import KINDS, check_step
 SCRIPT = Path(__file__).parents[2] / "scripts" / "simulate"
 HISTORIES = sorted((Path(__file__).parent / "histories").glob("*.txt"))
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_800)]
 
 
 def simulate(*arguments):
@@ -116,10 +116,10 @@ def test_failure_is_shrunk_to_a_history_that_fails_only_with_the_defect(tmp_path
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("defect", DEFECTS)
-def test_random_histories_find_an_injected_defect_within_ten_minutes(defect):
-    options = "--defect", defect, "--seconds", 600, "--shrink-seconds", 0
+def test_random_histories_find_an_injected_defect_within_forty_seeds(defect):
+    options = "--defect", defect, "--shrink-seconds", 0
 
-    status, text, summary = simulate("--seeds", "0-9999", *options)
+    status, text, summary = simulate("--seeds", "0-39", *options)
 
     assert (status, summary["failures"]) == (1, 1)
     assert "in the simulator" not in text

@@ -16,6 +16,7 @@ class Theme:
     Attributes:
         nodes: the choices for the number of processes.
         kinds: the steps that it always has, and more often than other histories.
+        boost: a further factor for the weights of those steps, if they are very rare.
         factors: the choices for the replication factor, as far as the nodes allow.
         eager_share: the fraction of its seeds that flush and compact early. Most faults
             of disks and of the ring affect only unflushed lines.
@@ -26,6 +27,7 @@ class Theme:
 
     nodes: Sequence[int]
     kinds: Sequence[str] = ()
+    boost: int = 1
     factors: Sequence[int] = (1, 1, 2, 3, 3, 3, 3, 5)
     eager_share: float = 0.15
     settings: Mapping[str, Sequence[str]] = field(default_factory=dict)
@@ -92,6 +94,7 @@ THEMES = {
     "absences": Theme(
         nodes=(2, 3, 3, 4, 4, 5),
         kinds=("lose_replicas", "lose_at_once", "claim_in_outage"),
+        boost=4,
         factors=(1, 1, 2, 3, 3, 3),
         eager_share=0.3,
     ),
