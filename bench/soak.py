@@ -30,6 +30,9 @@ from launcher.ports import free_port
 
 MEMBERS = 3
 SAMPLES = 90
+PHASES = 5
+"""Samples take turns among this many moments of their minute. Members release free
+memory about once a minute, so a fixed moment would see only highs, or only lows."""
 
 AGES = {
     "ingester.head_max_age": 2,
@@ -81,10 +84,11 @@ async def soak(cluster: LocalCluster, load: Load) -> list[dict]:
         tasks.create_task(crash(cluster, load))
         begin_s = time.monotonic()
         for tick in range(1, SAMPLES + 1):
-            await asyncio.sleep(begin_s + tick * load.tick_s - time.monotonic())
+            due_s = (tick - tick % PHASES / PHASES) * load.tick_s
+            await asyncio.sleep(begin_s + due_s - time.monotonic())
             with contextlib.suppress(OSError, AssertionError):  # a member is down
                 samples.append(sample := await asyncio.to_thread(sample_of, cluster))
-                minute = round(tick * load.tick_s / 60, 1)
+                minute = round(due_s / 60, 1)
                 report(measured="sample", minute=minute, **sample, **load.counts)
     return [
         *await load.checks(),
