@@ -28,6 +28,8 @@ def compact(world, _rng, *, node, closed):
         if each.is_running and each.number >= first.number:
             response = world.request(each, "POST", "/compactor/run", closed=closed)
             world.note(f"  compaction at {each}: {response}")
+            if response.is_ok and response.json()["held"]:
+                world.reach("deletion held")
 
 
 @step(2, share=0.8, is_exclusive=True, seconds=(5, 12, 40))

@@ -1,7 +1,9 @@
 """Steps that hide and remove entries: delete requests, retention and size limits."""
 
 import math
+from contextlib import suppress
 
+from simulation.administration import compact
 from simulation.entries import DAY_NS, HOUR_NS, MINUTE_NS, SECOND_NS
 from simulation.model import DeleteRequest, Retention, Rule, SizeLimit, TenantModel
 from simulation.platform.scheduler import SCHEDULER
@@ -121,8 +123,8 @@ def limit_size(world, _rng, *, tenant, kilobytes):
 
 
 @step(0.5, share=0.2, seconds=(15, 120))
-def empty_overrides(world, _rng, *, seconds):
-    """Empty the overrides file for a while.
+def empty_overrides(world, rng, *, seconds):
+    """Empty the overrides file for a while, and compact before it is restored.
 
     The short default retention then hides lines, but must not destroy them.
     """
@@ -141,6 +143,8 @@ def empty_overrides(world, _rng, *, seconds):
         tenant.add(rules[tenant])
     world.write_overrides()
     world.last(seconds)
+    with suppress(NotPossible):
+        compact(world, rng, node=0, closed="false")
     world.are_overrides_empty = False
     world.write_overrides()
     for tenant, rule in rules.items():

@@ -35,6 +35,12 @@ class Theme:
     turns: int = 1
 
 
+KEPT_PACKS = {
+    "compaction.schedule.TINY_PACK_SHARE": (0,),
+    "compaction.schedule.SETTLED_RATIO": (0,),
+}
+"""With these, merges keep even tiny packs, so that chains of merges share them."""
+
 THEMES = {
     "clients": Theme(
         nodes=(1, 1, 1, 1, 3),
@@ -48,7 +54,17 @@ THEMES = {
             "flush", "mount_late", "back_up_disk", "back_up_damaged", "restore_disk",
             "disk_trouble",
         ),
-        turns=3,
+        turns=2,
+    ),
+    "accidents": Theme(
+        nodes=(1, 1, 1, 1, 3),
+        kinds=(
+            "flush", "compact", "lose_index_file", "lose_merged_pack",
+            "put_foreign_object", "empty_overrides", "jump_clock", "limit_size",
+            "restart_all",
+        ),
+        eager_share=0.5,
+        thresholds=KEPT_PACKS,
     ),
     "removal": Theme(
         nodes=(1, 1, 1, 1, 2, 3),
@@ -58,11 +74,7 @@ THEMES = {
         ),
         eager_share=0.5,
         settings={"compactor.delete_request_cancel_period": ("1s", "10s")},
-        # Merges keep even tiny packs, so that chains of merges share them.
-        thresholds={
-            "compaction.schedule.TINY_PACK_SHARE": (0,),
-            "compaction.schedule.SETTLED_RATIO": (0,),
-        },
+        thresholds=KEPT_PACKS,
     ),
     "scaling": Theme(
         nodes=(3, 3, 4),
