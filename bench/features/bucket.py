@@ -44,7 +44,7 @@ def main() -> None:
     args = parser.parse_args()
     rng = random.Random(0)
     line_bytes = lines_count = 0
-    with Server() as server:
+    with Server({"compactor.retention_delete_delay": "0s"}) as server:
         server.start()
         target = Target.of(server.url)
         for path in args.files:
