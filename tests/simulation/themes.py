@@ -48,6 +48,16 @@ THEMES = {
             "use_alike", "push_again", "push_lines", "send_syslog", "tail", "refresh",
         ),
     ),
+    "accidents": Theme(
+        nodes=(1, 1, 1, 1, 3),
+        kinds=(
+            "flush", "compact", "lose_index_file", "lose_merged_pack",
+            "put_foreign_object", "empty_overrides", "jump_clock", "limit_size",
+            "restart_all", "crash",
+        ),
+        eager_share=0.5,
+        thresholds=KEPT_PACKS,
+    ),
     "volumes": Theme(
         nodes=(1,),
         kinds=(
@@ -55,16 +65,6 @@ THEMES = {
             "disk_trouble",
         ),
         turns=2,
-    ),
-    "accidents": Theme(
-        nodes=(1, 1, 1, 1, 3),
-        kinds=(
-            "flush", "compact", "lose_index_file", "lose_merged_pack",
-            "put_foreign_object", "empty_overrides", "jump_clock", "limit_size",
-            "restart_all",
-        ),
-        eager_share=0.5,
-        thresholds=KEPT_PACKS,
     ),
     "removal": Theme(
         nodes=(1, 1, 1, 1, 2, 3),
