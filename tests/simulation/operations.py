@@ -50,6 +50,9 @@ RETRY_S = 2.0
 TAIL_LAG_S = 3.0
 """How long a line may take from its acknowledgement to a tail, without faults."""
 
+TAILS_MAX = 9
+"""Open tails of a tenant. The store allows ten, and may still be closing one."""
+
 RESTRICTED_EVERY = 5
 
 OPTIMIZATIONS = {
@@ -227,6 +230,17 @@ def tail(world, rng, *, node, tenant, seconds):
 
 
 @contextlib.contextmanager
+def _tail_slot(world: World, tenant: str) -> Iterator[None]:
+    if world.open_tails[tenant] >= TAILS_MAX:
+        raise NotPossible
+    world.open_tails[tenant] += 1
+    try:
+        yield
+    finally:
+        world.open_tails[tenant] -= 1
+
+
+@contextlib.contextmanager
 def _checked_tail(
     world: World, node: int, tenant: str, chosen: Filter
 ) -> Iterator[None]:
@@ -234,6 +248,7 @@ def _checked_tail(
     model, server = world.tenants[tenant], world.serving(node, "querier").server
     params = {"query": chosen.text, "start": SCHEDULER.true_ns(), "limit": 1}
     with (
+        _tail_slot(world, tenant),
         world.watching() as was_calm,
         server.websocket("/loki/api/v1/tail", tenant, **params) as socket,
     ):

@@ -61,7 +61,7 @@ def test_new_seeds_find_no_failure_and_cover_every_step_and_fault():
         "--seeds", f"{first}-{first + 9_999}", "--seconds", 2_400
     )
 
-    assert (summary["failures"], text, summary["unreached"]) == (0, "", [])
+    assert (summary["failures"], text, summary["unreached"]) == (0, "", []), text
 
 
 def test_saved_regression_histories_replay_without_failure():

@@ -86,6 +86,7 @@ class World:
         self.lost_disks: set[str] = set()
         self.lost_s: float | None = None
         self.live_entries: set[Entry] = set()
+        self.open_tails: Counter[str] = Counter()
         self.shard_sizes = dict.fromkeys(TENANTS, "auto")
         self.foreign: set[str] = set()
         self.skew_span_ns = 0, 0
