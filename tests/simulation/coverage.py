@@ -54,6 +54,7 @@ EXPECTED = {
     "delete request cancelled in time",
     "processed delete request checked",
     "deletion held",
+    "held deletion confirmed",
     "lines restored",
     "backup interrupted",
     "backup reports a loss",

@@ -91,7 +91,7 @@ def run_compactors(world: World, *, may_set_aside: bool = False) -> None:
     for node in world.members("compactor"):
         done = world.request(node, "POST", "/compactor/run").json()
         if done["held"]:
-            world.reach("deletion held")
+            world.reach("held deletion confirmed")
             world.request(node, "POST", "/compactor/confirm")
             done = world.request(node, "POST", "/compactor/run").json()
         if done["set_aside"] and not may_set_aside:
