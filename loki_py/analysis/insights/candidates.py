@@ -71,6 +71,7 @@ class Change:
         affected: the share of the feature's lines in the selection that meet the
             scope's condition, such as the share of one pod's lines that are errors.
             Lines without the condition's field are not counted. 0 without a scope.
+        unscoped_rows: the feature's rows in the selection, inside its scope or not.
     """
 
     category: Category
@@ -81,6 +82,7 @@ class Change:
     ratio: float
     is_exact: bool
     affected: float = 0.0
+    unscoped_rows: Rows | None = None
 
     @property
     def kind(self) -> str:
@@ -209,6 +211,7 @@ class ChangeFinder:
                 conditions=(*change.conditions, *scope.conditions),
                 rows=change.rows[scope.mask[change.rows]],
                 affected=weight @ scope.mask[now] / (weight @ scope.eligible[now]),
+                unscoped_rows=now,
             )
 
     def _is_typical_of(self, scope: _Scope, counts: Counts) -> Mask:

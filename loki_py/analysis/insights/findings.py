@@ -17,7 +17,7 @@ import numpy as np
 from loki_py.analysis.insights.candidates import Change
 from loki_py.analysis.insights.features import Features
 from loki_py.base.runtime.checkpoints import checkpoint
-from loki_py.logql.exec.frame import Mask, true_in
+from loki_py.logql.exec.frame import Mask, Rows, true_in
 from loki_py.model.results import Floats
 
 EXPLAINED_MIN = 0.5
@@ -81,6 +81,20 @@ class _Group:
     wider: list[Change] = field(default_factory=list)
 
 
+@dataclass(frozen=True, slots=True)
+class _Share:
+    """Some `lines` of the selection, and how many of them are `affected` by a fault."""
+
+    affected: float
+    lines: float
+
+    def stands_out_in(self, whole: "_Share") -> bool:
+        """Return whether these lines are far more affected than the rest of `whole`."""
+        rest = _Share(max(whole.affected - self.affected, 1), whole.lines - self.lines)
+        own, others = self.affected * rest.lines, rest.affected * self.lines
+        return own > MORE_AFFECTED_MIN * others
+
+
 class Grouping:
     """Turns changes, which are sorted by their strength, into findings."""
 
@@ -125,16 +139,29 @@ class Grouping:
         return _Telling.OTHER
 
     def _telling_of_place(self, change: Change) -> _Telling:
-        now, rows = self._weight * ~self._is_baseline, change.rows
-        around = now * np.isin(self._service, self._service[rows[now[rows] > 0]])
-        errors = around[self._is_error].sum()
+        is_around = np.isin(self._service, self._failing_services(change))
+        around = self._weight * (is_around & ~self._is_baseline)
+        whole = _Share(around[self._is_error].sum(), around.sum())
+        part = _Share(around[change.rows].sum(), around[change.unscoped_rows].sum())
         # An HTTP method fails more often than the others whenever some route does.
         is_method = change.conditions[0].operand in HTTPMethod.__members__
-        if is_method or not self._stands_out(change, errors, around.sum()):
+        if is_method or not part.stands_out_in(whole):
             return _Telling.OTHER
-        if self._is_label(change) or self._lines_of(change) >= OVERLAP_MIN * errors:
+        if self._is_label(change) or part.affected >= OVERLAP_MIN * whole.affected:
             return _Telling.MAIN_PLACE
         return _Telling.PLACE
+
+    def _failing_services(self, change: Change) -> Rows:
+        """Return the services within which a place is compared with other places.
+
+        If one has nearly all of the excess, the others are left out: their healthy
+        lines elsewhere would blame a zone for a service that merely runs in it.
+        """
+        services = self._service[change.rows]
+        excess = np.bincount(services, self._excess_of(change))
+        if excess.max() >= OVERLAP_MIN * excess.sum():
+            return np.array([excess.argmax()])
+        return services[~self._is_baseline[change.rows]]
 
     def _finding_of(self, group: _Group) -> Finding:
         """Name a group after its likeliest cause, which gets its top score."""
@@ -176,21 +203,15 @@ class Grouping:
 
         part = max(located, key=order)
         service = next((each for each in located if each.kind == "service"), part)
-        whole = self._lines_of(service)
-        stands_out = self._stands_out(part, whole, whole / service.affected)
+        stands_out = self._share_of(part).stands_out_in(self._share_of(service))
         return part if stands_out else service
-
-    def _stands_out(self, part: Change, affected_lines: float, lines: float) -> bool:
-        """Return whether a part of some lines is far more affected than their rest."""
-        own = self._lines_of(part)
-        rest = lines - own / part.affected
-        return MORE_AFFECTED_MIN * max(affected_lines - own, 1) < part.affected * rest
 
     def _is_label(self, change: Change) -> bool:
         return self._features.fields[change.conditions[0].name].source == "label"
 
-    def _lines_of(self, change: Change) -> float:
-        return float(self._weight[change.rows] @ ~self._is_baseline[change.rows])
+    def _share_of(self, change: Change) -> _Share:
+        affected = float(self._weight[change.rows] @ ~self._is_baseline[change.rows])
+        return _Share(affected, affected / change.affected)
 
     def _excess_of(self, change: Change) -> Floats:
         """Return what each row of a change adds to its excess."""

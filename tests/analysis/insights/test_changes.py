@@ -113,6 +113,32 @@ def test_pod_is_named_only_if_the_rest_of_its_service_is_well(failing, cause):
     assert summary(entries)[0] == ("errors", cause)
 
 
+@pytest.mark.parametrize(
+    ("failing", "zones", "cause"),
+    [
+        (["bank"], ["east"], "retry"),
+        (["bank"], ["east", "west"], "east"),
+        (["bank", "shop"], ["east"], "east"),
+    ],
+)
+def test_shared_zone_is_not_blamed_for_a_service_that_runs_only_there(
+    failing, zones, cause
+):
+    rng, entries = random.Random(1), []
+    for service, places in {"bank": zones, "shop": ["east", *["west"] * 2]}.items():
+        for n in range(END * 20):
+            zone = rng.choice(places)
+            is_hit = n >= NOW * 20 and service in failing and zone == "east"
+            fails = rng.random() < (0.7 if is_hit else 0.02)
+            text, level = ("retry", "error") if fails else ("paid", "info")
+            entries.append(line(service, n / 20, text, level, zone=zone))
+    entries += [line("index", n, "no shard", "error") for n in range(END)]
+
+    first = findings(entries)[0]
+
+    assert (first["value"], first["services"][0]) == (cause, "bank")
+
+
 @pytest.mark.parametrize("more", [[], new_errors()])
 def test_new_pod_is_not_blamed_for_the_usual_errors_of_its_service(more):
     entries = [
