@@ -25,6 +25,10 @@ ERROR_TEXT_FACTOR = 3
 """Multiplies the score of an error's text for the ranking. The line that ends each
 failed request would otherwise outrank all of their causes."""
 
+SERVICE_EXCESS_MIN, SERVICE_GROWTH_MIN = 0.1, 5
+"""A finding lists a service that has this fraction of the largest excess, or this many
+times its predicted lines. Others merely share the zone or the error's text."""
+
 WEAKER_MAX = 5
 RELATED_MAX = 5
 
@@ -106,6 +110,20 @@ class _Report:
         lacks = np.bincount(side, shows, 2) == 0
         return np.asarray(rows[shows | lacks[side.astype(np.intp)]])
 
+    def _excess_by_service(self, change: Change, rows: Rows) -> pl.DataFrame:
+        """Return the services that changed, weighted by the lines gained or lost."""
+        lines = self._features.lines.select("service", "weight", "is_baseline")[rows]
+        weight, is_baseline = pl.col("weight"), pl.col("is_baseline")
+        if change.category == "stopped":
+            return lines.filter(is_baseline)
+        now = weight.filter(~is_baseline).sum()
+        usual = weight.filter(is_baseline).sum() * change.ratio
+        services = lines.group_by("service").agg(
+            weight=now - usual, has_grown=now >= SERVICE_GROWTH_MIN * usual
+        )
+        is_large = weight >= SERVICE_EXCESS_MIN * weight.max()
+        return services.filter(is_large | pl.col("has_grown"))
+
     def described(self, finding: Finding) -> dict[str, Any]:
         change = finding.cause
         (first, *within), rows = change.conditions, change.rows
@@ -135,7 +153,7 @@ class _Report:
             "exact": change.is_exact,
             "lastSeen": str(times_ns.max()),
             "score": round(change.score, 1),
-            "services": services_of(lines),
+            "services": services_of(self._excess_by_service(change, rows)),
             "example": example_of(_telling_first(lines, finding.is_own)),
             "filter": filter_of(*change.conditions),
             "exclude": filter_of(*change.conditions, negated=True),

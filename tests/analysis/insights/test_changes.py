@@ -139,6 +139,18 @@ def test_shared_zone_is_not_blamed_for_a_service_that_runs_only_there(
     assert (first["value"], first["services"][0]) == (cause, "bank")
 
 
+@pytest.mark.parametrize("failing", [{"auth"}, {"auth", "mail"}, {"front", "mail"}])
+def test_finding_lists_only_the_services_in_which_a_common_error_grew(failing):
+    entries = []
+    for service, per_s in {"auth": 4, "mail": 2, "front": 40}.items():
+        for n in range(END * per_s):
+            every = 2 if service in failing and n >= NOW * per_s else 20
+            text, level = ("served", "info") if n % every else ("timeout", "error")
+            entries.append(line(service, n / per_s, text, level))
+
+    assert {name for each in findings(entries) for name in each["services"]} == failing
+
+
 @pytest.mark.parametrize("more", [[], new_errors()])
 def test_new_pod_is_not_blamed_for_the_usual_errors_of_its_service(more):
     entries = [
