@@ -42,17 +42,19 @@ def pages(
     """Yield rows in order, up to `entries_max`.
 
     Args:
-        page: the whole time range to fetch; its `limit` is the page size, not counting
-            rows repeated from the previous page.
+        page: the whole time range to fetch; its `limit` is the page size. That may be
+            the store's limit, so a request exceeds it only if one timestamp fills it.
     """
     assert page.limit > 0
-    size, given = page.limit, 0
+    size, given, edge_ns = page.limit, 0, page.start_ns
     boundary: Counter[Hashable] = Counter()
     while page.start_ns < page.end_ns:
         wanted = size if entries_max is None else min(size, entries_max - given)
         if wanted <= 0:
             return
-        page = replace(page, limit=wanted + boundary.total())
+        if (repeated := boundary.total()) < size:
+            wanted = min(wanted, size - repeated)
+        page = replace(page, limit=wanted + repeated)
         rows = fetch(page)
         fresh = _without(rows, boundary)
         if fresh.lines or rows.warnings:
@@ -60,9 +62,10 @@ def pages(
         given += len(fresh.lines)
         if len(rows.lines) < page.limit:
             return
-        edge_ns = rows.timestamp_ns[-1]
+        if edge_ns != rows.timestamp_ns[-1]:
+            edge_ns, boundary = rows.timestamp_ns[-1], Counter()
         at_edge = (i for i, at_ns in enumerate(rows.timestamp_ns) if at_ns == edge_ns)
-        boundary = Counter(rows.identities(at_edge))
+        boundary |= Counter(rows.identities(at_edge))  # their order may vary
         if page.forward:
             page = replace(page, start_ns=edge_ns)
         else:

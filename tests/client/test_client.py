@@ -203,6 +203,7 @@ def test_paging_within_one_timestamp_neither_repeats_nor_loses_entries(store, cl
     two = [(T + 1, "b", {}), (T + 1, "c", {}), (T + 1, "d", {}), (T + 2, "e", {})]
     store.responses = [
         streams_response(({"app": "a"}, one)),
+        streams_response(({"app": "a"}, two[:3])),
         streams_response(({"app": "a"}, two)),
     ]
 
@@ -212,7 +213,7 @@ def test_paging_within_one_timestamp_neither_repeats_nor_loses_entries(store, cl
 
     assert found.lines == ["a", "b", "c", "d", "e"]
     assert store.requests[1][2]["start"] == str(T + 1)
-    assert store.requests[1][2]["limit"] == "5"
+    assert [request[2]["limit"] for request in store.requests] == ["3", "3", "6"]
 
 
 def test_paging_stops_at_the_limit(store, client):

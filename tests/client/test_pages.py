@@ -70,6 +70,26 @@ def test_paging_stops_at_the_limit(limit):
     assert [timestamp for timestamp, _ in rows] == list(range(19, 19 - limit, -1))
 
 
+@pytest.mark.parametrize("equal", [1, 2, 4])
+def test_no_request_exceeds_the_page_size_unless_a_timestamp_fills_it(equal):
+    store = FakeStore([*range(12)] * equal)
+
+    assert len(store.rows(batch=5)) == 12 * equal
+    assert {request.limit for request in store.requests} == {5}
+
+
+@pytest.mark.parametrize("forward", [True, False])
+def test_no_entry_is_repeated_if_the_order_within_a_timestamp_varies(forward):
+    class UnstableStore(FakeStore):
+        def fetch(self, page):
+            self.entries.reverse()
+            return super().fetch(page)
+
+    rows = UnstableStore([1, *[5] * 9, 8]).rows(forward=forward)
+
+    assert len(rows) == len(set(rows)) == 11
+
+
 def test_equal_entry_of_another_stream_is_not_a_duplicate():
     responses = [
         rows_of([(5, 0, "x")]),
