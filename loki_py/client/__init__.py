@@ -2,13 +2,15 @@
 
 Read in this order: `entries` (input and output types), `connection` (HTTP,
 retries) with `pools`, `bodies` (makes push bodies), `answers` and `frames` (decode
-responses), `paging`, `client`, `tail`, `delivery`, `handler` and `flight`.
+responses), `paging`, `client`, `tail`, `delivery`, `handler`, `arrow` and `flight`.
 
 Importing this package is cheap: each public name is imported on first use. Arrow,
 polars, pandas and websockets are imported only by the methods that need them.
 """
 
+import sys
 from importlib import import_module
+from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
@@ -27,13 +29,14 @@ __all__ = [
     "Client",
     "Entries",
     "Entry",
-    "FlightClient",
     "LokiHandler",
     "RequestFailed",
     "Samples",
     "Tail",
     "WrongKind",
 ]
+if "pyarrow" in sys.modules or find_spec("pyarrow"):
+    __all__ += ["FlightClient"]  # without pyarrow, `import *` would fail
 
 _MODULES = {
     "Bounds": "delivery",

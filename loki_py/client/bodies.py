@@ -107,7 +107,7 @@ def table_items(
 
     Raises: KeyError if a column is missing; ValueError if a line or timestamp is null.
     """
-    import pyarrow as pa  # noqa: PLC0415  # slow to import
+    from loki_py.client.arrow import pa  # noqa: PLC0415  # slow to import
 
     found = table if isinstance(table, pa.Table) else pa.table(table)
     special = {LINE, TIMESTAMP, *labels}
@@ -129,7 +129,7 @@ def table_items(
 
 
 def _strings(column: Any) -> list[Any]:
-    import pyarrow as pa  # noqa: PLC0415  # slow to import
+    from loki_py.client.arrow import pa  # noqa: PLC0415  # slow to import
 
     kind = column.type
     value_type = kind.value_type if pa.types.is_dictionary(kind) else kind

@@ -8,7 +8,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Self
 
-import pyarrow as pa
+from loki_py.client.arrow import pa  # first, because it explains a missing pyarrow
+
+# isort: split
 from pyarrow import flight
 
 from loki_py.client.client import Span, range_of

@@ -82,7 +82,7 @@ class Entries(_Frame):
         return f"<{len(self)} entries of {len(self._rows.streams)} streams>"
 
     def to_arrow(self) -> Any:
-        import pyarrow as pa  # noqa: PLC0415  # slow to import
+        from loki_py.client.arrow import pa  # noqa: PLC0415  # slow to import
 
         rows = self._rows
         columns = {
@@ -143,7 +143,7 @@ class Samples(_Frame):
         return f"<{len(self)} samples of {len(self._series)} series>"
 
     def to_arrow(self) -> Any:
-        import pyarrow as pa  # noqa: PLC0415  # slow to import
+        from loki_py.client.arrow import pa  # noqa: PLC0415  # slow to import
 
         series = self._series
         samples = [sample for found in series for sample in found.samples]
@@ -169,14 +169,14 @@ def _ns_of_seconds(seconds: float) -> int:
 
 
 def _timestamps(timestamps_ns: Sequence[int]) -> Any:
-    import pyarrow as pa  # noqa: PLC0415  # slow to import
+    from loki_py.client.arrow import pa  # noqa: PLC0415  # slow to import
 
     return pa.array(timestamps_ns, pa.int64()).cast(pa.timestamp("ns", "UTC"))
 
 
 def _dictionary(values: Sequence[str | None], index: Any) -> Any:
     """Return `values[i] for i in index` as a dictionary column."""
-    import pyarrow as pa  # noqa: PLC0415  # slow to import
+    from loki_py.client.arrow import pa  # noqa: PLC0415  # slow to import
 
     encoded = pa.array(values, pa.string()).dictionary_encode()
     codes = encoded.indices.take(index)

@@ -40,6 +40,14 @@ from {package} import FlightClient
 table = client.query(query, limit=1).to_arrow()
 print(client.push_table(table, labels=["app"]))
 """
+WITHOUT_ARROW = """
+from {package} import *
+for use in ("client.query(query).to_arrow()", "from {package} import FlightClient"):
+    try:
+        exec(use)
+    except ModuleNotFoundError as error:
+        print("[arrow]" in error.__notes__[0])
+"""
 
 
 def run(*command, cwd=None):
@@ -101,9 +109,8 @@ def test_client_from_a_git_url_is_small_and_has_both_names(
         4,
     )
     for package in ("loki_py_client", "loki_py.client"):
-        assert (
-            environment.run(APPLICATION, fresh_server.url, package) == "sent sent 400"
-        )
+        output = environment.run(APPLICATION + WITHOUT_ARROW, fresh_server.url, package)
+        assert output == "sent sent 400\nTrue\nTrue"
 
 
 @pytest.mark.skipif(sys.version_info >= (3, 12), reason="old libraries lack wheels")
