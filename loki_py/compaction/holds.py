@@ -117,7 +117,7 @@ class Holds:
 
     def needs_all_listings(self) -> bool:
         """Return whether `update` would list every tenant because no record exists."""
-        return not self._keys() and any(self.store.list(""))
+        return not self._keys() and bool(tenants_in(self.store))
 
     def saw_entry(self, timestamp_ns: int) -> None:
         """Trust the clock after downtime if an entry's timestamp agrees with it."""
