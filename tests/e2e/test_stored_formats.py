@@ -38,7 +38,7 @@ SAMPLES_HEADER_BYTES = FRAME_HEADER_BYTES + 12
 DELETED_PATTERNS = 'shop /loki/api/v1/patterns {app="web", hour="33"}'
 
 
-@pytest.fixture(params=["a370f99", "f25f94c5", "c6be589c", "6369808a"])
+@pytest.fixture(params=["a370f99", "f25f94c5", "c6be589c", "6369808a", "fefeb418"])
 def release(request):
     return request.param
 
@@ -120,7 +120,7 @@ def test_rules_and_alerts_are_restored_and_queued_samples_are_sent(stored):
     assert unpacked(first).startswith(unpacked(request))
 
 
-@pytest.mark.parametrize("release", ["c6be589c", "6369808a"])
+@pytest.mark.parametrize("release", ["c6be589c", "6369808a", "fefeb418"])
 def test_views_are_listed_and_a_delivered_alert_is_resolved_but_not_sent_again(stored):
     with HttpReceiver() as webhook:
         settings = settings_of(stored, 1) | webhook_settings(webhook)
@@ -136,7 +136,7 @@ def test_views_are_listed_and_a_delivered_alert_is_resolved_but_not_sent_again(s
     assert [json.loads(each)["status"] for each in messages] == ["resolved"]
 
 
-@pytest.mark.parametrize("release", ["f25f94c5", "c6be589c", "6369808a"])
+@pytest.mark.parametrize("release", ["f25f94c5", "c6be589c", "6369808a", "fefeb418"])
 def test_feeder_and_lake_resume_from_their_stored_state(stored):
     snapshots = "data/chunks/fed/lake/metadata/*.metadata.json"
     [old_snapshot] = stored.glob(snapshots)
@@ -164,7 +164,7 @@ def test_feeder_and_lake_resume_from_their_stored_state(stored):
     )
 
 
-@pytest.mark.parametrize("release", ["6369808a"])
+@pytest.mark.parametrize("release", ["6369808a", "fefeb418"])
 @pytest.mark.parametrize("is_updated", [False, True])
 def test_backup_is_restored_as_it_is_and_after_an_update(stored, is_updated):
     recorded = json.loads((stored / "recorded.json").read_text(encoding="utf-8"))

@@ -27,7 +27,7 @@ from launcher.ports import free_port
 pytestmark = pytest.mark.nightly
 
 REPAIR_S_MAX = 120
-RELEASED = "6369808a"
+RELEASED = "fefeb418"
 TOO_OLD = "c6be589c"
 ZONES = "common.ring.zone_awareness_enabled"
 ZONE = "common.ring.instance_availability_zone"
