@@ -144,6 +144,7 @@ class EtcdKv:
                     if changes := self._changes_in(await call.read()):
                         yield changes
         except TimeoutError:
+            self._metadata = None
             raise self._unavailable(f"no watch in {self._timeout_s:g} s") from None
         except KvUnavailable:
             self._metadata = None  # not retried; the next watch logs in again
@@ -230,6 +231,10 @@ class EtcdKv:
             text = f"etcd at {endpoint}: {error.code().name}: {error.details()}"
             if error.code() is grpc.StatusCode.NOT_FOUND:
                 raise LeaseGone(text) from error
+            if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
+                # A restored etcd keeps a call waiting whose token is newer than its
+                # snapshot, so log in again.
+                self._metadata = None
             # If etcd is full, all its servers reject writes. Concurrent failures switch
             # the endpoint only once, or they could skip every healthy server.
             is_full = error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
