@@ -1,8 +1,10 @@
 """Reload TLS certificates while the process runs, and warn before they expire."""
 
 import contextlib
+import os
 import ssl
 from collections.abc import Callable, Mapping
+from importlib import resources
 from pathlib import Path
 from typing import Any, NamedTuple, TypeAlias
 
@@ -11,6 +13,7 @@ from prometheus_client import CollectorRegistry, Gauge
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.reloading import Contents, read_settled, settling_s
+from loki_py.base.system.authorities import authorities_with
 from loki_py.base.system.shared_memory import SharedMemory
 from loki_py.config.grpc_schema import GrpcClientConfig, ServerTlsConfig
 from loki_py.config.ring_schema import EtcdConfig
@@ -50,7 +53,15 @@ def read_client_files(
     if tls.tls_cert_path:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.load_cert_chain(tls.tls_cert_path, tls.tls_key_path)
-    return tuple(next(contents) if name else None for name in names)
+    authorities, *own = (next(contents) if name else None for name in names)
+    return (authorities if tls.tls_ca_path else _default_authorities(), *own)
+
+
+def _default_authorities() -> bytes:
+    """Return the system's authorities, and those that gRPC trusts by itself."""
+    bundled = resources.files("grpc") / "_cython/_credentials/roots.pem"
+    own = os.environ.get("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH") or str(bundled)
+    return authorities_with(own)
 
 
 class ServerCertificates:

@@ -17,6 +17,7 @@ from loki_py.base.encoding.typed_json import coerced
 from loki_py.base.runtime.clock import Clock
 from loki_py.client.connection import RequestFailed
 from loki_py.config.ruler_schema import OAuth2Config, SigV4Config
+from loki_py.config.storage_schema import S3HttpConfig
 from loki_py.config.units import NS_PER_S
 from loki_py.ruler.endpoints import Endpoint, Target
 
@@ -59,16 +60,16 @@ class SigV4:
     def _identity(self) -> tuple[Any, str]:
         """Credentials that refresh themselves, and the region."""
         from botocore import credentials as aws  # noqa: PLC0415
-        from botocore.session import Session  # noqa: PLC0415
 
-        from loki_py.storage.aws_credentials import FoundCredentials  # noqa: PLC0415
+        from loki_py.storage.aws_credentials import (  # noqa: PLC0415
+            FoundCredentials,
+            credentials_session,
+        )
 
         config = self._config
 
         def new_session() -> Any:
-            session = Session(profile=config.profile or None)
-            if config.region:
-                session.set_config_variable("region", config.region)
+            session = credentials_session(S3HttpConfig(), config.region, config.profile)
             if config.access_key:
                 secret = config.secret_key.get_secret_value()
                 session.set_credentials(config.access_key, secret)

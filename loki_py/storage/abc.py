@@ -38,6 +38,15 @@ class ObjectStore(Protocol):
     harmless. Once `put` returns, the object is durable and visible to every process.
     An interrupted `put` leaves nothing visible.
 
+    A store is believed only on its own evidence, since a gateway may answer for it:
+
+    - a write has succeeded only with the store's receipt, such as an ETag;
+    - an object is missing only by the store's error code, such as `NoSuchKey`;
+    - a listing is whole only when the store says that it has ended.
+
+    Any other response is an outage: it is retried, and then raises Unavailable with
+    what was received. A listing may do so after it has yielded some keys.
+
     All methods block, so call them on worker threads; several may run at once. They
     raise Unavailable if the store cannot respond now. `get`, `open_input` and `size`
     raise ObjectNotFound.

@@ -9,10 +9,12 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 import boto3
 import botocore.session
+from botocore.config import Config as BotoConfig
 from botocore.credentials import (
     CredentialProvider,
     CredentialResolver,
@@ -20,7 +22,9 @@ from botocore.credentials import (
 )
 from botocore.exceptions import BotoCoreError, NoCredentialsError
 
-from loki_py.config.storage_schema import S3Config
+from loki_py.config.storage_schema import S3Config, S3HttpConfig
+from loki_py.config.units import NS_PER_S
+from loki_py.storage.aws_clients import default_authorities
 
 LOOKUP_S = 5.0
 """Minimum time between lookups of credentials that are missing or come from a file."""
@@ -76,6 +80,26 @@ class _Provider(CredentialProvider):  # type: ignore[misc]
         self.load = lambda: credentials
 
 
+def credentials_session(http: S3HttpConfig, region: str, profile: str = "") -> Any:
+    """Return a session of botocore that asks a token service once, with timeouts.
+
+    By default, it would wait five times for a minute.
+    """
+    session = botocore.session.Session(profile=profile or None)
+    if region:
+        session.set_config_variable("region", region)
+    if not session.get_config_variable("ca_bundle"):
+        session.set_config_variable("ca_bundle", default_authorities())
+    session.set_default_client_config(
+        BotoConfig(
+            connect_timeout=http.connect_ns_max / NS_PER_S,
+            read_timeout=http.silence_ns_max / NS_PER_S,
+            retries={"total_max_attempts": 1},
+        )
+    )
+    return session
+
+
 def session_of(config: S3Config, region: str) -> Any:
     """Return a session of boto3 with the configured keys, or else `FoundCredentials`.
 
@@ -89,12 +113,7 @@ def session_of(config: S3Config, region: str) -> Any:
             region_name=region or None,
         )
 
-    def new_session() -> Any:
-        session = botocore.session.Session()
-        if region:
-            session.set_config_variable("region", region)
-        return session
-
+    new_session = partial(credentials_session, config.http, region)
     core = botocore.session.Session()
     resolver = CredentialResolver([_Provider(FoundCredentials(new_session))])
     core.register_component("credential_provider", resolver)

@@ -16,8 +16,8 @@ from loki_py.config.storage_schema import AzureConfig, GcsConfig, StorageConfig
 from loki_py.errors import ObjectNotFound, Unavailable
 from loki_py.storage.abc import Bucket, StoreRefused, check_key, check_prefix, is_key
 from loki_py.storage.checksums import opened
-from loki_py.storage.cloud_client import CloudClient, CloudObject
-from loki_py.storage.cloud_errors import CloudError
+from loki_py.storage.cloud_client import CloudClient
+from loki_py.storage.cloud_responses import CloudError, CloudObject
 from loki_py.storage.ranges import TAIL_BYTES, RangeInput
 from loki_py.storage.retries import BucketMetrics
 
@@ -63,7 +63,7 @@ class CloudStore:
         self._client.retries.gives_up = True
 
     def close(self) -> None:
-        """Do nothing; obstore closes connections when it drops their client."""
+        """Do nothing; connections are closed when their client is dropped."""
 
     def put(self, key: str, source: bytes | Path) -> None:
         path = self._path_of(key)
@@ -90,7 +90,7 @@ class CloudStore:
 
     def list(self, prefix: str) -> Iterator[str]:
         check_prefix(prefix)
-        with _errors_of(prefix):
+        with _errors_of(None):
             for path in _without_folders(self._client.objects(self._prefix + prefix)):
                 key = path[len(self._prefix) :]
                 if key.startswith(prefix) and is_key(key):
@@ -98,9 +98,8 @@ class CloudStore:
 
     def folders(self, prefix: str) -> Iterator[str]:
         check_prefix(prefix)
-        with _errors_of(prefix):
-            paths, _ = self._client.children((self._prefix + prefix).removesuffix("/"))
-        names = (path.rpartition("/")[2] for path in paths)
+        with _errors_of(None):
+            names = self._client.folders(self._prefix + prefix)
         yield from sorted(name for name in names if is_key(prefix + name))
 
     def delete(self, key: str) -> None:
@@ -157,11 +156,12 @@ def _without_folders(objects: Iterable[CloudObject]) -> Iterator[str]:
 
 
 @contextmanager
-def _errors_of(key: str) -> Iterator[None]:
+def _errors_of(key: str | None) -> Iterator[None]:
+    """Translate the errors of a request for a key, or with None those of a listing."""
     try:
         yield
     except CloudError as error:
-        if error.is_missing:
+        if error.is_missing and key:
             raise ObjectNotFound(f"no object {key}") from error
         if error.is_denied:
             raise StoreRefused(str(error)) from error

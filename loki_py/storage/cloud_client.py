@@ -1,13 +1,13 @@
-"""Requests to a bucket of Azure or GCS, through obstore. Blocking; thread-safe.
+"""Requests to a bucket of Azure or GCS. Blocking; thread-safe.
 
 The store, the import and the feeder share this client. Its methods raise CloudError,
-after the retries that `storage.retries` allows.
+after the retries that `storage.retries` allows. obstore sends the requests, except
+those of `gcs_requests`.
 """
 
 import itertools
 import time
 from collections.abc import Awaitable, Callable, Iterator
-from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
 from http import HTTPStatus
@@ -20,9 +20,12 @@ from loki_py.config.units import NS_PER_S, unix_ns_of
 from loki_py.errors import ConfigInvalid, TruncatedData
 from loki_py.storage.azure_account import azure_factory
 from loki_py.storage.checksums import CHECKSUM_NAME, check_checksum, checksum_of
-from loki_py.storage.cloud_errors import CloudError
-from loki_py.storage.gcs_account import gcs_factory
-from loki_py.storage.retries import BucketMetrics, Retries, is_transient
+from loki_py.storage.cloud_responses import BadReply, CloudError, CloudObject
+from loki_py.storage.evidence import Reply, is_bucket_etag, is_object
+from loki_py.storage.gcs_account import GcsAccess
+from loki_py.storage.gcs_requests import GcsRequests
+from loki_py.storage.listings import Page, Position, whole_listing
+from loki_py.storage.retries import BucketMetrics, Retries
 from loki_py.storage.upload_watch import run_upload
 
 T = TypeVar("T")
@@ -34,7 +37,7 @@ PART_THREADS = 4
 """How many parts of one object are uploaded concurrently; each is held in memory."""
 
 PAGE_KEYS = 1_000
-"""How many objects of a listing are taken from obstore at a time."""
+"""How many objects of a listing are taken at a time."""
 
 REQUEST_S_MAX = 3_600
 """The longest time for a request that keeps making progress."""
@@ -50,16 +53,6 @@ DEFAULT_ACCOUNTS: dict[str, AzureAccount | GcsAccount] = {
     "gs": GcsAccount.model_construct(),
 }
 """For each scheme, the settings that take everything from the environment."""
-
-
-@dataclass(frozen=True, slots=True)
-class CloudObject:
-    """One version of an object; `etag` has no quotes."""
-
-    key: str
-    size_bytes: int
-    modified_ns: int
-    etag: str
 
 
 class CloudClient:
@@ -79,8 +72,15 @@ class CloudClient:
         self._address = f"{'az' if self.is_azure else 'gs'}://{bucket}"
         self._metrics = metrics or BucketMetrics(CollectorRegistry(), self._name)
         self.retries = Retries(account.backoff, self._metrics)
+        self._silence_s = _silence_of(account).total_seconds()
+        self._gcs: GcsRequests | None = None
         try:
-            clients = _clients_of(account, bucket)
+            if isinstance(account, AzureAccount):
+                clients = _clients_of(account, azure_factory(account, bucket))
+            else:
+                access = GcsAccess(account, self._silence_s)
+                clients = _clients_of(account, access.factory(bucket))
+                self._gcs = GcsRequests(access, bucket)
         except ConfigInvalid:
             raise
         except Exception as error:  # noqa: BLE001  # obstore has no common base class
@@ -91,21 +91,26 @@ class CloudClient:
                 )
             raise ConfigInvalid(f"{self._name}: {reason}") from None
         self._objects, self._uploads, self._listings, self._probes = clients
-        self._silence_s = _silence_of(account).total_seconds()
 
     def probe(self, folder: str) -> None:
         """List a folder once, without retries, to see whether the bucket responds."""
-        pages = self._probes.list(folder or None, chunk_size=1)
-        self._once("List", folder or "*", partial(next, pages, None), tries=1)
+
+        def request() -> object:
+            if self._gcs is None:
+                return next(self._probes.list(folder or None, chunk_size=1), None)
+            wanted = {"prefix": folder and f"{folder}/", "max-keys": "1"}
+            return self._gcs.page(Position(), wanted)
+
+        self._once("List", folder or "*", request, tries=1)
 
     def put(self, key: str, file: BinaryIO) -> None:
         """Upload a seekable file, with its checksum as metadata."""
         attributes, size = {CHECKSUM_NAME: checksum_of(file)}, file.tell()
 
-        def start() -> Awaitable[object]:
+        def start() -> Awaitable[Any]:
             file.seek(0)
             is_large = size > 2 * PART_BYTES
-            upload: Awaitable[object] = self._uploads.put_async(
+            upload: Awaitable[Any] = self._uploads.put_async(
                 key,
                 file if is_large else file.read(),
                 attributes=attributes,
@@ -115,20 +120,42 @@ class CloudClient:
             )
             return upload
 
-        self._retried("Put", key, partial(run_upload, start, self._silence_s))
+        def send() -> None:
+            etag = run_upload(start, self._silence_s)["e_tag"] or ""
+            # obstore follows redirects, perhaps to a page that has an ETag of its own.
+            if not (is_bucket_etag(etag) or self._has(key, size)):
+                raise BadReply(Reply(HTTPStatus.OK, {}, f"ETag: {etag}".encode()))
+
+        self._retried("Put", key, send)
         self._metrics.bytes.labels("Put").inc(size)
+
+    def _has(self, key: str, size_bytes: int) -> bool:
+        try:
+            return self.head(key).size_bytes == size_bytes
+        except CloudError:
+            return False
 
     def head(self, key: str) -> CloudObject:
         """Return the current version of an object."""
-        if not self.is_azure:
-            # obstore needs the Content-Length, which GCS leaves out for a large object
-            # with Content-Encoding: gzip. The response to a range has the size too.
+        # GCS leaves out the Content-Length, which obstore needs, for a large object
+        # with Content-Encoding: gzip. The response to a range has the size too.
+        if self.is_azure:
+            request = partial(self._objects.head, key)
             try:
-                return self.get(key, (0, 1))[1]
+                found = _object_of(self._retried("Head", key, request))
             except CloudError as error:
-                if error.http_status != HTTPStatus.REQUESTED_RANGE_NOT_SATISFIABLE:
+                if error.may_pass:
                     raise
-        return _object_of(self._retried("Head", key, partial(self._objects.head, key)))
+            else:
+                if is_bucket_etag(found.etag):
+                    return found
+        # Unlike that to HEAD, this response shows who sent it.
+        try:
+            return self.get(key, (0, 1))[1]
+        except CloudError as error:
+            if error.http_status != HTTPStatus.REQUESTED_RANGE_NOT_SATISFIABLE:
+                raise
+        return self.get(key)[1]  # it is empty
 
     def get(
         self, key: str, part: tuple[int, int] | int | None = None, *, etag: str = ""
@@ -146,7 +173,12 @@ class CloudClient:
         def download() -> tuple[bytes, CloudObject]:
             response = self._objects.get(key, options=options)
             found, attributes = _object_of(response.meta), response.attributes
+            start, end = response.range
             data = bytes(response.buffer())
+            if not is_object(found.etag, kind := attributes.get("Content-Type", "")):
+                raise BadReply(Reply(HTTPStatus.OK, {"content-type": kind}, data))
+            if len(data) != end - start:
+                raise TruncatedData(f"{len(data)} bytes of {end - start} arrived")
             if part is None or len(data) == found.size_bytes:
                 check_checksum(data, attributes.get(CHECKSUM_NAME))
             return data, found
@@ -156,22 +188,44 @@ class CloudClient:
         return data, found
 
     def delete(self, key: str) -> None:
-        self._retried("Delete", key, partial(self._objects.delete, key))
+        self._retried("Delete", key, partial((self._gcs or self._objects).delete, key))
 
     def objects(self, prefix: str) -> Iterator[CloudObject]:
         """Yield the objects whose keys start with `prefix`, in ascending order."""
+        if self._gcs is not None:
+            for page in self._pages(self._gcs, prefix=prefix):
+                yield from (o for o in page.objects.values() if not o.key.endswith("/"))
+            return
         folder, _, start = prefix.rpartition("/")
         if not start:
             yield from self._below(folder)
             return
         # obstore lists only whole folders, so find the children that match.
-        folders, objects = self.children(folder)
+        folders, objects = self._children(folder)
         children = {each.key: each for each in objects}
         for key in sorted([*children, *(f"{name}/" for name in folders)]):
             if key.startswith(prefix):
                 yield from [children[key]] if key in children else self._below(key[:-1])
 
-    def children(self, folder: str) -> tuple[list[str], list[CloudObject]]:
+    def folders(self, prefix: str) -> set[str]:
+        """Return the names of the folders in `prefix`; see `ObjectStore.folders`."""
+        if self._gcs is None:
+            paths, _ = self._children(prefix.removesuffix("/"))
+        else:
+            pages = self._pages(self._gcs, prefix=prefix, delimiter="/")
+            paths = [path.removesuffix("/") for page in pages for path in page.folders]
+        return {path.rpartition("/")[2] for path in paths}
+
+    def _pages(self, gcs: GcsRequests, **wanted: str) -> Iterator[Page[CloudObject]]:
+        what = f"{wanted['prefix']}*"
+        wanted["max-keys"] = str(PAGE_KEYS)
+
+        def request(position: Position) -> Page[CloudObject]:
+            return self._retried("List", what, partial(gcs.page, position, wanted))
+
+        return whole_listing(request, f"{self._address}: List of {what}")
+
+    def _children(self, folder: str) -> tuple[list[str], list[CloudObject]]:
         """Return the paths of a folder's subfolders, and its own objects."""
         request = partial(self._listings.list_with_delimiter, folder or None)
         found = self._retried("List", f"{folder}/*", request)
@@ -195,8 +249,9 @@ class CloudClient:
             try:
                 return self._once(operation, key, request, tries=tries)
             except CloudError as error:
-                may_pass = is_transient(error.http_status)
-                pause_s = self.retries.pause_s(operation, tries) if may_pass else None
+                pause_s = (
+                    self.retries.pause_s(operation, tries) if error.may_pass else None
+                )
                 if pause_s is None:
                     raise
                 time.sleep(pause_s)
@@ -211,12 +266,13 @@ class CloudClient:
         try:
             self.retries.check_may_send()
             result, status = request(), 200
-        except (BaseError, OSError, TruncatedData, ValueError) as cause:
+        except (BadReply, BaseError, OSError, TruncatedData, ValueError) as cause:
             error = CloudError(
-                f"{self._address}: {operation} of {key}", cause, tries=tries
+                f"{self._address}: {operation} of {key}",
+                cause,
+                tries=tries,
+                is_head=operation == "Head",
             )
-            if isinstance(cause, ValueError):  # obstore refuses the key
-                error.http_status = 400
             status = error.http_status
             raise error from None  # the cause's text may have a signature
         finally:
@@ -227,7 +283,9 @@ class CloudClient:
         return result
 
 
-def _clients_of(account: AzureAccount | GcsAccount, bucket: str) -> list[Any]:
+def _clients_of(
+    account: AzureAccount | GcsAccount, new: Callable[..., Any]
+) -> list[Any]:
     """Return obstore's clients for objects, uploads, listings, and `probe`.
 
     Only that for listings retries by itself, because we can restart a listing only
@@ -240,14 +298,9 @@ def _clients_of(account: AzureAccount | GcsAccount, bucket: str) -> list[Any]:
         "user_agent": "loki_py",
     }
     reads = options | {"read_timeout": _silence_of(account)}
-    new: Callable[..., Any]
-    if isinstance(account, AzureAccount):
-        new, headers = azure_factory(account, bucket), {}
-    else:
-        # Without this header, GCS unpacks objects that have Content-Encoding: gzip,
-        # and ignores ranges. Listings must lack it, as obstore cannot unpack them.
-        new = gcs_factory(account, bucket, _silence_of(account))
-        headers = {"accept-encoding": "gzip"}
+    # Without this header, GCS unpacks objects that have Content-Encoding: gzip, and
+    # ignores ranges.
+    headers = {} if isinstance(account, AzureAccount) else {"accept-encoding": "gzip"}
     backoff = account.backoff
     retries = {
         "max_retries": min(backoff.retries_max, PAGE_RETRIES_MAX),

@@ -1,26 +1,40 @@
 """Choose the endpoint and the credentials for Google Cloud Storage.
 
-obstore knows keys of service accounts, gcloud's logins and the metadata server. Other
-credentials, such as those of workload identity federation, go through google-auth.
+google-auth fetches the tokens, both for obstore and for `gcs_requests`.
 """
 
 import json
 import os
+import threading
+import weakref
 from collections.abc import Callable, Mapping
-from datetime import timedelta
+from datetime import UTC
 from functools import partial
 from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from loki_py.base.system.authorities import authorities_file_with
 from loki_py.base.system.extras import require_extra
 from loki_py.config.storage_schema import GcsAccount
+from loki_py.storage.evidence import Reply
 
 if TYPE_CHECKING:
     from obstore.store import GCSStore
 
 SCOPES = ["https://www.googleapis.com/auth/cloud-platform"]
 
+DEFAULT_URL = "https://storage.googleapis.com"
+
+CONNECTIONS_MAX = 32
+"""How many connections are kept open for our own requests."""
+
+_FILE_VARIABLES = (
+    "GOOGLE_SERVICE_ACCOUNT",
+    "GOOGLE_SERVICE_ACCOUNT_PATH",
+    "GOOGLE_APPLICATION_CREDENTIALS",
+)
+_YES = frozenset({"1", "on", "true", "y", "yes"})
 _GCLOUD_FILE = "~/.config/gcloud/application_default_credentials.json"
 _LOADERS = {
     "authorized_user": ("oauth2.credentials", "from_authorized_user_info"),
@@ -37,37 +51,89 @@ _LOADERS = {
 """For each `type` of credentials, the module below `google` and its constructor."""
 
 
-def gcs_factory(
-    account: GcsAccount, bucket: str, silence: timedelta
-) -> "Callable[..., GCSStore]":
-    """Return a function from obstore's client options to a client.
+class GcsAccess:
+    """The endpoint and the tokens of an account. Blocking; thread-safe.
 
     Args:
-        silence: how long a token service may send nothing.
+        silence_s: how long the endpoint or a token service may send nothing.
 
     Raises: ConfigInvalid if a library is missing; ValueError for wrong credentials.
     """
-    require_extra("gcs", "obstore", needed_by="Google Cloud Storage")
-    from obstore.store import GCSStore  # noqa: PLC0415  # optional
 
-    settings: Any = {}
-    if account.endpoint:
+    def __init__(self, account: GcsAccount, silence_s: float) -> None:
+        modules = "obstore", "google.auth", "requests"
+        require_extra("gcs", *modules, needed_by="Google Cloud Storage")
+        text = account.service_account.get_secret_value() or _default_credentials()
+        found = json.loads(text or "{}")
+        if not isinstance(found, dict):
+            raise ValueError("the credentials are not a JSON object")  # noqa: TRY004
+        url = account.endpoint or os.environ.get("GOOGLE_BASE_URL")
+        url = str(url or found.get("gcs_base_url") or DEFAULT_URL)
         # Loki's endpoints end in the path of the JSON API; the XML API has none.
-        settings["base_url"] = account.endpoint.rstrip("/").removesuffix("/storage/v1")
-    text = account.service_account.get_secret_value() or _default_credentials()
-    found, provider = json.loads(text or "{}"), None
-    if not isinstance(found, dict):
-        raise ValueError("the credentials are not a JSON object")  # noqa: TRY004
-    if found.get("type", "service_account") != "service_account":
-        provider = _provider_of(found, silence)
-    elif found:
-        settings["service_account_key"] = text
-    return partial(GCSStore, bucket, config=settings, credential_provider=provider)
+        self._url = url.rstrip("/").removesuffix("/storage/v1")
+        self._credentials = _credentials_of(found)
+        self._lock = threading.Lock()
+        requests = import_module("requests")
+        self._session = requests.Session()
+        adapter = requests.adapters.HTTPAdapter(pool_maxsize=CONNECTIONS_MAX)
+        self._session.mount(self._url, adapter)
+        weakref.finalize(self, self._session.close)
+        own = os.environ.get("REQUESTS_CA_BUNDLE") or os.environ.get("CURL_CA_BUNDLE")
+        authorities = authorities_file_with(own or requests.certs.where())
+        self._options = {"timeout": silence_s, "verify": authorities}
+
+    def factory(self, bucket: str) -> "Callable[..., GCSStore]":
+        """Return a function from obstore's client options to a client."""
+        from obstore.store import GCSStore  # noqa: PLC0415  # optional
+
+        is_anonymous = self._credentials is None
+        settings: Any = {"base_url": self._url, "skip_signature": is_anonymous}
+        return partial(
+            GCSStore, bucket, config=settings, credential_provider=self._token
+        )
+
+    def send(self, method: str, path: str) -> Reply:
+        """Send a request without a body. Raises: OSError."""
+        headers = {"User-Agent": "loki_py"}
+        if token := self._token()["token"]:
+            headers["Authorization"] = f"Bearer {token}"
+        response = self._session.request(
+            method,
+            f"{self._url}/{path}",
+            headers=headers,
+            auth=lambda request: request,  # or a login of ~/.netrc replaces the token
+            allow_redirects=False,
+            **self._options,
+        )
+        return Reply(response.status_code, response.headers, response.content)
+
+    def _token(self) -> Any:
+        """Return a valid token, as obstore takes it. Raises: OSError."""
+        # ruff: disable[PLC0415]
+        from google.auth.exceptions import GoogleAuthError
+        from google.auth.transport.requests import Request
+        # ruff: enable[PLC0415]
+
+        if (credentials := self._credentials) is None:
+            return {"token": "", "expires_at": None}
+        with self._lock:
+            try:
+                if not credentials.valid:
+                    credentials.refresh(partial(Request(), **self._options))
+            except GoogleAuthError as error:
+                raise ConnectionError(f"no token: {error}") from error
+            token, expiry = credentials.token, credentials.expiry
+        return {
+            "token": token.decode() if isinstance(token, bytes) else token,
+            "expires_at": expiry and expiry.replace(tzinfo=UTC),
+        }
 
 
 def _default_credentials() -> str:
     """Return the application default credentials; "" leaves the metadata server."""
-    named = os.environ.get("GOOGLE_APPLICATION_CREDENTIALS")
+    if key := os.environ.get("GOOGLE_SERVICE_ACCOUNT_KEY"):
+        return key
+    named = next(filter(None, map(os.environ.get, _FILE_VARIABLES)), "")
     path = Path(named or _GCLOUD_FILE).expanduser()
     try:
         return path.read_text()
@@ -77,29 +143,40 @@ def _default_credentials() -> str:
         return ""
 
 
-def _provider_of(found: Mapping[str, Any], silence: timedelta) -> Any:
-    """Return a function that fetches access tokens."""
-    kind = str(found["type"])
+def _credentials_of(found: Mapping[str, Any]) -> Any:
+    """Return google-auth's credentials; None if requests are anonymous."""
+    from google.auth.exceptions import GoogleAuthError  # noqa: PLC0415  # optional
+
+    is_skipped = os.environ.get("GOOGLE_SKIP_SIGNATURE", "").lower() in _YES
+    if is_skipped or found.get("disable_oauth"):
+        return None
+    if token := os.environ.get("GOOGLE_BEARER_TOKEN"):
+        return _class_in("oauth2.credentials")(token)
+    try:
+        return _load(found) if found else _class_in("auth.compute_engine")()
+    except (GoogleAuthError, KeyError, TypeError) as error:
+        raise ValueError(f"the credentials are incomplete: {error}") from None
+
+
+def _load(found: Mapping[str, Any]) -> Any:
+    from google.auth.credentials import with_scopes_if_required  # noqa: PLC0415
+
+    kind = str(found.get("type", "service_account"))
+    if kind == "service_account":  # its key signs tokens, so no service is asked
+        return _class_in("auth.jwt").from_service_account_info(
+            found, audience=None, additional_claims={"scope": " ".join(SCOPES)}
+        )
     if kind not in _LOADERS:
         raise ValueError(f"credentials of the type {kind!r} are not supported")
-    require_extra("gcs", "google.auth", "requests", needed_by=f"a Google {kind}")
-    # ruff: disable[PLC0415]
-    from google.auth.credentials import with_scopes_if_required
-    from google.auth.exceptions import GoogleAuthError
-    from google.auth.transport.requests import Request
-    from obstore.auth.google import GoogleCredentialProvider
-    # ruff: enable[PLC0415]
-
     module, constructor = _LOADERS[kind]
     source = found.get("credential_source") or {}
     if "environment_id" in source:
         module = "auth.aws"
     elif "executable" in source:
         module = "auth.pluggable"
-    load = getattr(import_module(f"google.{module}").Credentials, constructor)
-    try:
-        credentials = with_scopes_if_required(load(found), SCOPES)  # type: ignore[no-untyped-call]
-    except (GoogleAuthError, KeyError, TypeError) as error:
-        raise ValueError(f"the credentials are incomplete: {error}") from None
-    request: Any = partial(Request(), timeout=silence.total_seconds())
-    return GoogleCredentialProvider(credentials, request=request)
+    loaded = getattr(_class_in(module), constructor)(found)
+    return with_scopes_if_required(loaded, SCOPES)  # type: ignore[no-untyped-call]
+
+
+def _class_in(module: str) -> Any:
+    return import_module(f"google.{module}").Credentials

@@ -21,10 +21,8 @@ from pathlib import Path
 from typing import Any
 
 from boto3.s3.transfer import TransferConfig
-from botocore.config import Config as BotoConfig
-from botocore.exceptions import BotoCoreError, ClientError
+from botocore.exceptions import ClientError, ParamValidationError
 from prometheus_client import CollectorRegistry
-from urllib3.exceptions import HTTPError
 
 from loki_py.base.encoding.checksum import crc32c
 from loki_py.base.runtime.logs import logger_of
@@ -33,14 +31,27 @@ from loki_py.config.storage_schema import (
     S3SseConfig,
     StorageConfig,
 )
-from loki_py.config.units import NS_PER_S
 from loki_py.errors import ObjectNotFound, TruncatedData, Unavailable
 from loki_py.storage.abc import Bucket, StoreRefused, check_key, check_prefix, is_key
-from loki_py.storage.aws_credentials import session_of
 from loki_py.storage.checksums import CHECKSUM_NAME, check_checksum, checksum_of, opened
+from loki_py.storage.listings import whole_listing
 from loki_py.storage.ranges import TAIL_BYTES, RangeInput
 from loki_py.storage.retries import BucketMetrics, Retries
-from loki_py.storage.s3_codes import NOT_IMPLEMENTED, is_busy
+from loki_py.storage.s3_client import (
+    NO_RESPONSE,
+    code_of,
+    head_of,
+    new_client,
+    page_of,
+    read_body,
+    status_of,
+)
+from loki_py.storage.s3_codes import (
+    FOREIGN_CODE,
+    MISSING_CODES,
+    NOT_IMPLEMENTED,
+    is_busy,
+)
 from loki_py.storage.s3_ranges import URL_VALID_S, RangeBusy, RangeClient, SignedUrl
 from loki_py.storage.s3_uploads import UploadSender
 
@@ -56,14 +67,10 @@ PART_THREADS = 4
 LIST_KEYS_MAX = 1_000
 """Keys requested per listing page; this is S3's maximum."""
 
-FALLBACK_REGION = "us-east-1"
-"""The region in signatures if an endpoint is configured without a region."""
-
-_NOT_FOUND = frozenset({"NoSuchKey", "404", "NotFound"})
 _REFUSED = frozenset(
     {"AccessDenied", "InvalidAccessKeyId", "NoSuchBucket", "SignatureDoesNotMatch"}
 )
-_NO_RESPONSE = (BotoCoreError, HTTPError, OSError, TruncatedData)
+_OF_ONE_OBJECT = frozenset({"S3.DeleteObject", "S3.GetObject", "S3.HeadObject"})
 
 _tries_before = ContextVar("tries_before", default=0)
 """How often the current request was sent before boto3 got it."""
@@ -93,7 +100,7 @@ class S3Store:
         self._prefix = prefix
         self._metrics = metrics
         self._retries = _Retries(config.backoff, metrics)
-        self._ranges = RangeClient(config, self._retries)
+        self._ranges: RangeClient | None = None
         self._transfer = TransferConfig(
             multipart_threshold=WHOLE_PARTS_MAX * part_bytes + 1,
             multipart_chunksize=part_bytes,
@@ -114,6 +121,7 @@ class S3Store:
         Raises: StoreRefused if the bucket does not exist or access is denied.
         """
         self._client = new_client(self._config)
+        self._ranges = RangeClient(self._config, self._retries)
         self._uploads = UploadSender(self._config, self._client)
         events = self._client.meta.events
         for operation in ("PutObject", "UploadPart"):
@@ -128,7 +136,7 @@ class S3Store:
         except StoreRefused:
             raise
         except Unavailable as error:
-            self._retries.is_unresponsive = not _code_of(error.__cause__)
+            self._retries.is_unresponsive = not code_of(error.__cause__)
             log.warning("bucket does not respond", error=str(error))
         events.register("request-created.s3", self._retries.note_sent)
         events.register("needs-retry.s3", self._retries.note_response)
@@ -141,8 +149,7 @@ class S3Store:
         self._retries.gives_up = True
 
     def close(self) -> None:
-        self._ranges.close()
-        for client in filter(None, (self._client, self._uploads)):
+        for client in filter(None, (self._client, self._ranges, self._uploads)):
             client.close()
 
     def put(self, key: str, source: bytes | Path) -> None:
@@ -182,7 +189,7 @@ class S3Store:
                 )
             except ClientError as error:
                 # The upload may have completed, and only its response was lost.
-                if _code_of(error) != "NoSuchUpload" or not self._has(key, size):
+                if code_of(error) != "NoSuchUpload" or not self._has(key, size):
                     raise
 
     def _has(self, key: str, size: int) -> bool:
@@ -217,7 +224,7 @@ class S3Store:
         return RangeInput(fetch, size=size, held=held)
 
     def list(self, prefix: str) -> Iterator[str]:
-        keys = self._listed(prefix, PaginationConfig={"PageSize": LIST_KEYS_MAX})
+        keys = self._listed(prefix, MaxKeys=LIST_KEYS_MAX)
         return (key for key in keys if key.startswith(prefix) and is_key(key))
 
     def folders(self, prefix: str) -> Iterator[str]:
@@ -232,13 +239,11 @@ class S3Store:
         """Yield the common prefixes and the keys of a listing, a request per page."""
         check_prefix(prefix)
         own = self._prefix
-        pages = self._client.get_paginator("list_objects_v2").paginate
+        options |= {"Bucket": self._config.bucket, "Prefix": own + prefix}
+        request = partial(page_of, self._client, **options)
         with _errors_of("S3.List", f"{prefix}*"):
-            for page in pages(
-                Bucket=self._config.bucket, Prefix=own + prefix, **options
-            ):
-                keys = [each["Prefix"] for each in page.get("CommonPrefixes", ())]
-                keys += [each["Key"] for each in page.get("Contents", ())]
+            for page in whole_listing(request, f"s3: S3.List of {prefix}*"):
+                keys = [*page.folders, *page.objects]
                 yield from (key[len(own) :] for key in keys if key.startswith(own))
 
     def delete(self, key: str) -> None:
@@ -250,7 +255,10 @@ class S3Store:
     def size(self, key: str) -> int:
         check_key(key)
         with _errors_of("S3.HeadObject", key):
-            return int(self._client.head_object(**self._location(key))["ContentLength"])
+            head = head_of(self._client, self._location(key))
+            if "ContentLength" not in head:  # some gateways drop it
+                return _size_of(*self._get(key, Range="bytes=0-0"))
+            return int(head["ContentLength"])
 
     def _location(self, key: str) -> Mapping[str, str]:
         return {"Bucket": self._config.bucket, "Key": self._prefix + key}
@@ -263,13 +271,12 @@ class S3Store:
         for tries in itertools.count(1):
             response = self._client.get_object(**self._location(key), **wanted)
             try:
-                with response["Body"] as body:
-                    data: bytes = body.read()
-                if len(data) == _size_of(response):
+                data = read_body(response)
+                if len(data) == _size_of(data, response):
                     check_checksum(
                         data, response.get("Metadata", {}).get(CHECKSUM_NAME)
                     )
-            except _NO_RESPONSE as error:
+            except NO_RESPONSE as error:
                 pause_s = self._retries.pause_s("S3.GetObject", tries)
                 if pause_s is None:
                     error.add_note(f"tried {tries} times")
@@ -286,6 +293,7 @@ class S3Store:
             return str(sign("get_object", dict(self._location(key)), URL_VALID_S))
 
     def _quick_range(self, key: str, url: SignedUrl, offset: int, length: int) -> bytes:
+        assert self._ranges is not None
         try:
             data = self._ranges.get(url, offset, length)
         except RangeBusy as busy:
@@ -306,18 +314,21 @@ class S3Store:
         end = offset + length
         with _errors_of("S3.GetObject", key):
             data, response = self._get(key, Range=f"bytes={offset}-{end - 1}")
+            sent = response.get("ContentRange")
+            if sent and not sent.startswith(f"bytes {offset}-"):
+                raise TruncatedData(f"{sent} arrived, not the bytes from {offset}")
         # A server without range support sends the whole object.
-        return data if "ContentRange" in response else data[offset:end]
+        return data if sent else data[offset:end]
 
     def _tail(self, key: str, length: int) -> tuple[int, bytes]:
         """Return the object's size and its last `length` bytes."""
         try:
             data, response = self._get(key, Range=f"bytes=-{length}")
         except ClientError as error:
-            if _code_of(error) != "InvalidRange":
+            if code_of(error) != "InvalidRange":
                 raise
         else:
-            return _size_of(response), data
+            return _size_of(data, response), data
         # The object is empty, or the server rejects ranges longer than the object.
         size = self.size(key)
         length = min(size, length)
@@ -356,7 +367,7 @@ class _Retries(Retries):
 
         Handles botocore's `needs-retry` event, which fires for every response.
         """
-        name = "List" if operation.name == "ListObjectsV2" else operation.name
+        name = "List" if operation.name.startswith("ListObjects") else operation.name
         parsed = {} if response is None else response[1]
         status = parsed.get("ResponseMetadata", {}).get("HTTPStatusCode", 0)
         code = parsed.get("Error", {}).get("Code", "")
@@ -374,52 +385,6 @@ class _Retries(Retries):
         if pause_s is None and caught_exception is not None:
             caught_exception.add_note(f"tried {attempts} times")
         return pause_s
-
-
-def new_client(config: S3Config) -> Any:
-    """Return an S3 client, without sending any request.
-
-    The built-in retries of boto3 are turned off.
-
-    Raises: Unavailable if no client can be created from the settings.
-    """
-    http = config.http
-    options = BotoConfig(
-        signature_version="s3v4",
-        # Newer defaults add checksum formats that S3-compatible servers do not support,
-        # and check ranges against the checksum of the whole object.
-        request_checksum_calculation="when_required",
-        response_checksum_validation="when_required",
-        s3={"addressing_style": "path" if config.force_path_style else "virtual"},
-        retries={"total_max_attempts": 1, "mode": "standard"},
-        max_pool_connections=http.connections_max,
-        connect_timeout=http.connect_ns_max / NS_PER_S,
-        read_timeout=http.silence_ns_max / NS_PER_S,
-        tcp_keepalive=True,
-        # Building the default user agent takes an eighth of a request's CPU time.
-        user_agent="loki_py",
-    )
-    try:
-        session = session_of(config, config.region)
-        region = session.region_name
-        if config.endpoint and not region:
-            region = FALLBACK_REGION
-        return session.client(
-            "s3",
-            region_name=region,
-            endpoint_url=endpoint_of(config),
-            verify=False if http.insecure_skip_verify else (http.ca_file or None),
-            config=options,
-        )
-    except (BotoCoreError, ValueError) as error:
-        raise Unavailable(f"s3: {error}") from error
-
-
-def endpoint_of(config: S3Config) -> str | None:
-    """Return the URL of the endpoint, or None for the default AWS endpoint."""
-    if not config.endpoint or "://" in config.endpoint:
-        return config.endpoint or None
-    return f"{'http' if config.insecure else 'https'}://{config.endpoint}"
 
 
 def encryption_of(sse: S3SseConfig) -> Mapping[str, str]:
@@ -443,28 +408,21 @@ def _errors_of(operation: str, key: str) -> Iterator[None]:
     """Translate boto3 errors into ObjectNotFound or Unavailable."""
     try:
         yield
-    except (ClientError, *_NO_RESPONSE) as error:
-        if _code_of(error) in _NOT_FOUND:
+    except (ClientError, *NO_RESPONSE) as error:
+        if code_of(error) in MISSING_CODES and operation in _OF_ONE_OBJECT:
             raise ObjectNotFound(f"no object {key}") from error
-        kind = StoreRefused if _code_of(error) in _REFUSED else Unavailable
+        is_invalid = isinstance(error, ParamValidationError)  # the bucket's name
+        kind = StoreRefused if is_invalid or code_of(error) in _REFUSED else Unavailable
         raise kind(f"s3: {operation} of {key}: {_message_of(error)}") from error
 
 
 def _message_of(error: Exception) -> str:
     if not isinstance(error, ClientError):
         return "; ".join([*str(error).split("\n"), *getattr(error, "__notes__", ())])
-    metadata = error.response.get("ResponseMetadata", {})
     message = error.response.get("Error", {}).get("Message") or "no message"
-    tries = error.response.get("Tries", 1)
-    status = metadata.get("HTTPStatusCode", "no status")
-    return f"{status} {_code_of(error)}: {message}; tried {tries} times"
-
-
-def _code_of(error: BaseException | None) -> str:
-    """Return the S3 error code; empty if the error did not come from S3."""
-    if not isinstance(error, ClientError):
-        return ""
-    return str(error.response.get("Error", {}).get("Code", ""))
+    if code_of(error) != FOREIGN_CODE:
+        message = f"{status_of(error)} {code_of(error)}: {message}"
+    return f"{message}; tried {error.response.get('Tries', 1)} times"
 
 
 def _refuses_checksum(error: BaseException | None) -> bool:
@@ -472,17 +430,17 @@ def _refuses_checksum(error: BaseException | None) -> bool:
 
     Backblaze B2 names the header in its error; others respond with `NotImplemented`.
     """
-    if _code_of(error) == NOT_IMPLEMENTED:
+    if code_of(error) == NOT_IMPLEMENTED:
         return True
-    is_invalid = _code_of(error) in {"InvalidArgument", "InvalidRequest"}
+    is_invalid = code_of(error) in {"InvalidArgument", "InvalidRequest"}
     return is_invalid and "checksum" in str(error).lower()
 
 
-def _size_of(response: Mapping[str, Any]) -> int:
+def _size_of(data: bytes, response: Mapping[str, Any]) -> int:
     """Return the size of the whole object, even if the response is for a range."""
     ranged = str(response.get("ContentRange", ""))
     total = ranged.rpartition("/")[2]
-    return int(total) if total.isdecimal() else int(response["ContentLength"])
+    return int(total) if total.isdecimal() else len(data)
 
 
 def _base64_of(data: bytes) -> str:

@@ -1,4 +1,4 @@
-"""Which error responses of S3 a retry may overcome."""
+"""What the error codes of S3 mean."""
 
 from loki_py.storage.retries import is_transient
 
@@ -19,7 +19,12 @@ BUSY_CODES = frozenset(
 )
 """Errors that a retry may overcome, whatever their HTTP status."""
 
+MISSING_CODES = frozenset({"NoSuchKey", "NoSuchObject", "NotFound"})
+
 NOT_IMPLEMENTED = "NotImplemented"
+
+FOREIGN_CODE = "ForeignResponse"
+"""Our own code for a response that lacks S3's evidence."""
 
 
 def is_busy(status: int, code: str) -> bool:

@@ -7,8 +7,6 @@ through boto3, which knows about retries, redirects and errors. If the server wa
 that is a retry like any other, with its pause. Does I/O.
 """
 
-import os
-import re
 import socket
 import ssl
 import time
@@ -21,6 +19,8 @@ import urllib3
 
 from loki_py.config.storage_schema import S3Config
 from loki_py.config.units import NS_PER_S
+from loki_py.storage.aws_clients import authorities_of
+from loki_py.storage.evidence import Reply
 from loki_py.storage.retries import Retries
 from loki_py.storage.s3_codes import is_busy
 
@@ -31,7 +31,6 @@ PAUSE_S = 60
 """How long the shortcut is not used after it was refused, as a bucket policy may do."""
 
 _OPERATION = "S3.GetObject"
-_CODE = re.compile(rb"<Code>([\w.]{1,64})</Code>")
 
 
 class RangeBusy(Exception):
@@ -71,7 +70,7 @@ class RangeClient:
                 read=http.silence_ns_max / NS_PER_S,
             ),
             cert_reqs=ssl.CERT_NONE if http.insecure_skip_verify else ssl.CERT_REQUIRED,
-            ca_certs=http.ca_file or os.environ.get("AWS_CA_BUNDLE") or None,
+            ca_certs=authorities_of(http) or None,
             socket_options=[
                 (socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),
                 (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
@@ -98,23 +97,25 @@ class RangeClient:
                 "GET", url, headers=headers, decode_content=False
             )
         except (urllib3.exceptions.HTTPError, OSError):
-            status, data, sent = 0, b"", ""
+            reply = Reply(0, {})
         else:
-            status, data = response.status, response.data
-            sent = response.headers.get("Content-Range", "")
+            reply = Reply(response.status, response.headers, response.data)
+        status = reply.status
         self._retries.note_outcome(
             _OPERATION,
             status=status,
             tries=1,
             duration_ns=time.monotonic_ns() - began_ns,
         )
-        is_partial = status == HTTPStatus.PARTIAL_CONTENT and len(data) == length
-        if is_partial and sent.startswith(f"bytes {wanted}/"):
-            return data
-        if status >= HTTPStatus.BAD_REQUEST:
-            code = found[1].decode() if (found := _CODE.search(data)) else ""
-            if is_busy(status, code):
-                raise RangeBusy(f"{status} {code}".rstrip())
+        if (
+            status == HTTPStatus.PARTIAL_CONTENT
+            and len(reply.body) == length
+            and reply.headers.get("Content-Range", "").startswith(f"bytes {wanted}/")
+            and reply.is_from_bucket("GetObject")
+        ):
+            return reply.body
+        if status >= HTTPStatus.BAD_REQUEST and is_busy(status, reply.code):
+            raise RangeBusy(f"{status} {reply.code}".rstrip())
         if status != HTTPStatus.NOT_FOUND:
             self._paused_until_s = time.monotonic() + PAUSE_S
         return None

@@ -5,17 +5,16 @@ the kernel take megabytes at once, and on a slow line the time for the response 
 before those have left.
 """
 
-import os
 import socket
 from typing import Any
 
 from botocore.httpsession import URLLib3Session
-from botocore.session import Session
 from botocore.utils import get_environ_proxies
 
 from loki_py.base.system.linux import options_to_limit_unsent
 from loki_py.config.storage_schema import S3Config
 from loki_py.config.units import NS_PER_S
+from loki_py.storage.aws_clients import authorities_of
 
 UNSENT_BYTES_MAX = 32 << 10
 """What the kernel takes beyond the bytes that are on their way."""
@@ -27,15 +26,12 @@ class UploadSender:
     def __init__(self, config: S3Config, client: Any) -> None:
         http = config.http
         silence_s = http.silence_ns_max / NS_PER_S
-        authority = (
-            http.ca_file
-            or Session().get_config_variable("ca_bundle")
-            or os.environ.get("REQUESTS_CA_BUNDLE")
-            or True
-        )
+        proxies = client.meta.config.proxies
+        if proxies is None:
+            proxies = get_environ_proxies(client.meta.endpoint_url)
         self._session = URLLib3Session(
-            verify=not http.insecure_skip_verify and authority,
-            proxies=get_environ_proxies(client.meta.endpoint_url),
+            verify=authorities_of(http) or False,
+            proxies=proxies,
             timeout=(max(silence_s, http.connect_ns_max / NS_PER_S), silence_s),
             max_pool_connections=http.connections_max,
             socket_options=[

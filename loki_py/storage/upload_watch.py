@@ -7,8 +7,11 @@ not say which upload they belong to: one that hangs ends once the others have.
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from typing import TypeVar
 
 from loki_py.base.system.linux import unsent_bytes
+
+T = TypeVar("T")
 
 CHECKS = 4
 """The queues are compared this often within the time that an upload may be silent."""
@@ -17,22 +20,21 @@ QUEUE_BYTES_MIN = 16 << 10
 """A shorter queue is not that of an upload on a slow line."""
 
 
-def run_upload(start: Callable[[], Awaitable[object]], silence_s: float) -> None:
+def run_upload(start: Callable[[], Awaitable[T]], silence_s: float) -> T:
     """Run an upload; where the system shows no queues, wait until it ends by itself.
 
     Raises: TimeoutError; any error of the upload.
     """
-    asyncio.run(_watched(start, silence_s))
+    return asyncio.run(_watched(start, silence_s))
 
 
-async def _watched(start: Callable[[], Awaitable[object]], silence_s: float) -> None:
+async def _watched(start: Callable[[], Awaitable[T]], silence_s: float) -> T:
     upload = asyncio.ensure_future(start())
     before: dict[str, int] | None = {}
     silent_checks = 0
     while silent_checks < CHECKS:
         if (await asyncio.wait([upload], timeout=silence_s / CHECKS))[0]:
-            upload.result()
-            return
+            return upload.result()
         queues = _long_queues()
         silent_checks = 0 if queues is None or queues != before else silent_checks + 1
         before = queues

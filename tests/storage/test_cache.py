@@ -28,9 +28,9 @@ from loki_py.storage.retries import RETRIES_LEFT_MAX, BucketMetrics, Retries
 from loki_py.storage.s3 import (
     S3Store,
     encryption_of,
-    endpoint_of,
     new_client,
 )
+from loki_py.storage.s3_client import endpoint_of
 
 KEY = cache_key(object_key="a/packs/1", what="0+10")
 OTHER = cache_key(object_key="b/packs/1", what="0+10")

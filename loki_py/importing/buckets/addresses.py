@@ -9,6 +9,7 @@ import errno
 from collections.abc import Iterator
 from typing import BinaryIO, cast
 
+from loki_py.config.storage_schema import S3Config
 from loki_py.errors import ConfigInvalid, LokiError, ObjectNotFound
 from loki_py.importing.buckets.abc import SourceBucket, Version, VersionFile
 from loki_py.importing.buckets.cloud import CloudBucket
@@ -56,18 +57,17 @@ class _File(VersionFile):
 
 def _s3_bucket_of(name: str, endpoint: str) -> SourceBucket:
     # ruff: disable[PLC0415]  # slow to import
-    import boto3
     from botocore.config import Config
 
-    from loki_py.importing.buckets.s3 import S3Bucket, aws_errors
+    from loki_py.importing.buckets.s3 import S3Bucket
+    from loki_py.storage.s3_client import client_with
     # ruff: enable[PLC0415]
 
     if endpoint and "://" not in endpoint:
         raise ConfigInvalid(f"the endpoint {endpoint} needs http:// or https://")
-    config = Config(retries={"total_max_attempts": S3_ATTEMPTS_MAX})
-    with aws_errors():
-        client = boto3.client("s3", endpoint_url=endpoint or None, config=config)
-    return S3Bucket(client, name)
+    options = Config(retries={"total_max_attempts": S3_ATTEMPTS_MAX})
+    config = S3Config.model_construct(endpoint=endpoint)
+    return S3Bucket(client_with(config, options), name)
 
 
 @contextlib.contextmanager
@@ -76,5 +76,5 @@ def _os_errors() -> Iterator[None]:
         yield
     except ObjectNotFound as error:
         raise FileNotFoundError(errno.ENOENT, str(error)) from error
-    except (LokiError, ValueError) as error:  # boto3's error for a bad endpoint
+    except (LokiError, ValueError) as error:
         raise OSError(str(error)) from error

@@ -7,8 +7,8 @@ from itertools import islice
 
 from loki_py.errors import ObjectNotFound
 from loki_py.importing.buckets.abc import SourceDenied, Version
-from loki_py.storage.cloud_client import PAGE_KEYS, CloudClient, CloudObject
-from loki_py.storage.cloud_errors import CloudError
+from loki_py.storage.cloud_client import PAGE_KEYS, CloudClient
+from loki_py.storage.cloud_responses import CloudError, CloudObject
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +36,7 @@ class CloudBucket:
             return self.client.get(key, (0, bytes_max))[0]
 
     def close(self) -> None:
-        """Do nothing; obstore closes connections when it drops their client."""
+        """Do nothing; connections are closed when their client is dropped."""
 
 
 def _version_of(key: str, found: CloudObject) -> Version:

@@ -8,15 +8,23 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
 
-from botocore.exceptions import BotoCoreError, ClientError
-from urllib3.exceptions import HTTPError
+from botocore.exceptions import ClientError
 
 from loki_py.base.runtime.tasks import backoff_s
 from loki_py.config.units import unix_ns_of
-from loki_py.errors import ObjectNotFound, Unavailable
+from loki_py.errors import ObjectNotFound, TruncatedData, Unavailable
 from loki_py.importing.buckets.abc import RANGE_BYTES, SourceDenied, Version
 from loki_py.importing.options import Unreadable
-from loki_py.storage.s3_codes import BUSY_CODES
+from loki_py.storage.listings import Page, Position, whole_listing
+from loki_py.storage.s3_client import (
+    NO_RESPONSE,
+    code_of,
+    head_of,
+    page_of,
+    read_body,
+    status_of,
+)
+from loki_py.storage.s3_codes import BUSY_CODES, MISSING_CODES
 
 TRIES_MAX = 3
 
@@ -34,7 +42,7 @@ _accepts_gzip = ContextVar("accepts_gzip", default=False)
 
 @dataclass(frozen=True, slots=True)
 class S3Bucket:
-    """A `SourceBucket` that boto3 reads; several may share a client."""
+    """A `SourceBucket` that a client of `s3_client` reads; several may share one."""
 
     client: Any
     name: str
@@ -46,24 +54,23 @@ class S3Bucket:
         )
 
     def pages_of(self, prefix: str) -> Iterator[list[Version]]:
-        request = partial(self.client.list_objects_v2, Bucket=self.name, Prefix=prefix)
-        more: dict[str, str] = {}
-        while True:
-            page = _retried(partial(request, **more))
+        def request(position: Position) -> Page[Any]:
+            wanted = {"Bucket": self.name, "Prefix": prefix}
+            return _retried(partial(page_of, self.client, position, **wanted))
+
+        for page in whole_listing(request, f"s3://{self.name}/{prefix}"):
             yield [
-                Version(each["Key"], _etag_of(each), each["Size"], _time_of(each))
-                for each in page.get("Contents", ())
-                if not each["Key"].endswith("/")
+                Version(key, _etag_of(each), each["Size"], _time_of(each))
+                for key, each in page.objects.items()
+                if not key.endswith("/")
             ]
-            if not (token := page.get("NextContinuationToken")):
-                return
-            more = {"ContinuationToken": token}
 
     def close(self) -> None:
         self.client.close()
 
     def version_of(self, key: str) -> Version:
-        head = _retried(lambda: self._head_of(key))
+        request = partial(head_of, self.client, {"Bucket": self.name, "Key": key})
+        head = _retried(request)
         encoding = head["ResponseMetadata"]["HTTPHeaders"].get(
             "x-goog-stored-content-encoding"
         )
@@ -72,24 +79,11 @@ class S3Bucket:
             or "ContentLength" not in head
         )
         if is_gzip:
-            head = _retried(lambda: self._head_of(key), accepts_gzip=True)
+            head = _retried(request, accepts_gzip=True)
         if "ContentLength" not in head:
             raise Unreadable("the server does not tell the size of the object")
         size_bytes = head["ContentLength"]
         return Version(key, _etag_of(head), size_bytes, _time_of(head), is_gzip)
-
-    def _head_of(self, key: str) -> Any:
-        try:
-            return self.client.head_object(Bucket=self.name, Key=key)
-        except ClientError as error:
-            if error.response.get("Error", {}).get("Code") not in {"400", "403"}:
-                raise
-            # The response to HEAD has no body, so only a GET tells the error's code.
-            response = self.client.get_object(
-                Bucket=self.name, Key=key, Range="bytes=0-0"
-            )
-            response["Body"].close()
-            raise Unavailable(str(error)) from error
 
     def range_of(self, version: Version, offset: int, end: int) -> bytes:
         def fetch() -> bytes:
@@ -99,19 +93,30 @@ class S3Bucket:
                 IfMatch=f'"{version.etag}"',
                 Range=f"bytes={offset}-{end - 1}",
             )
-            with response["Body"] as body:
-                if response.get("ContentLength") != end - offset:
-                    raise Unreadable("the server does not return ranges of objects")
-                return bytes(body.read())
+            length = end - offset
+            if response.get("ContentLength") == version.size_bytes != length:
+                response["Body"].close()
+                raise Unreadable("the server does not return ranges of objects")
+            if len(data := read_body(response)) != length:
+                raise TruncatedData(f"{len(data)} bytes of {length} arrived")
+            return data
 
         return _retried(fetch, accepts_gzip=version.is_gzip)
 
     def start_of(self, key: str, bytes_max: int) -> bytes:
         def fetch() -> bytes:
-            # A range would be an error for an empty object.
-            body = self.client.get_object(Bucket=self.name, Key=key)["Body"]
+            try:
+                response = self.client.get_object(
+                    Bucket=self.name, Key=key, Range=f"bytes=0-{bytes_max - 1}"
+                )
+            except ClientError as error:
+                if code_of(error) != "InvalidRange":
+                    raise
+                return b""
+            if "ContentRange" in response:
+                return read_body(response)
             data = bytearray()
-            with closing(body):
+            with closing(response["Body"]) as body:
                 while len(data) < bytes_max and (part := body.read(RANGE_BYTES)):
                     data += part
             return bytes(data[:bytes_max])
@@ -153,12 +158,13 @@ def aws_errors() -> Iterator[None]:
     try:
         yield
     except ClientError as error:
-        status = error.response.get("ResponseMetadata", {}).get("HTTPStatusCode")
-        if status == 404:
+        code = code_of(error)
+        if code in MISSING_CODES and error.operation_name == "GetObject":
             raise ObjectNotFound(str(error)) from error
-        code = error.response.get("Error", {}).get("Code")
-        is_final = status in {400, 403} and code not in _PASSING_CODES
+        # Without S3's code, boto3 gives the status as the code.
+        may_pass = code in _PASSING_CODES or code.isdecimal()
+        is_final = status_of(error) in {400, 403} and not may_pass
         kind = SourceDenied if is_final else Unavailable
         raise kind(str(error)) from error
-    except (BotoCoreError, HTTPError, OSError) as error:
+    except NO_RESPONSE as error:
         raise Unavailable(str(error)) from error

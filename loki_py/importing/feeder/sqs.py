@@ -10,6 +10,8 @@ from functools import partial
 from typing import Any
 from urllib.parse import urlsplit
 
+from botocore.config import Config as BotoConfig
+
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import (
     Tasks,
@@ -25,6 +27,9 @@ from loki_py.config.units import NS_PER_S
 from loki_py.errors import LokiError
 from loki_py.importing.buckets.s3 import aws_errors
 from loki_py.importing.feeder.service import Feeder
+from loki_py.storage.aws_clients import client_of, default_authorities
+from loki_py.storage.aws_credentials import session_of
+from loki_py.storage.s3_client import FALLBACK_REGION
 
 MESSAGES_MAX = 10
 """Maximum messages in flight; also the most that SQS returns per call."""
@@ -128,21 +133,20 @@ class SqsConsumer(TaskService):
 
 
 def _new_client(queue_url: str, s3: S3Config) -> Any:
-    from botocore.config import Config  # noqa: PLC0415  # slow to import
-
-    from loki_py.storage.aws_credentials import session_of  # noqa: PLC0415
-
     url = urlsplit(queue_url)
     named = _REGION.search(url.netloc)
     session = session_of(s3, named[1] if named else s3.region)
-    return session.client(
+    options = BotoConfig(
+        retries={"total_max_attempts": 2, "mode": "standard"},
+        max_pool_connections=MESSAGES_MAX + 1,
+        connect_timeout=s3.http.connect_ns_max / NS_PER_S,
+        read_timeout=WAIT_S + s3.http.silence_ns_max / NS_PER_S,
+    )
+    return client_of(
+        session,
         "sqs",
-        region_name=session.region_name or "us-east-1",
-        endpoint_url=f"{url.scheme}://{url.netloc}",
-        config=Config(
-            retries={"total_max_attempts": 2, "mode": "standard"},
-            max_pool_connections=MESSAGES_MAX + 1,
-            connect_timeout=s3.http.connect_ns_max / NS_PER_S,
-            read_timeout=WAIT_S + s3.http.silence_ns_max / NS_PER_S,
-        ),
+        options,
+        endpoint=f"{url.scheme}://{url.netloc}",
+        region=session.region_name or FALLBACK_REGION,
+        authorities=default_authorities(),
     )
