@@ -4,7 +4,6 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING
 
 from loki_py.app.base import Base
-from loki_py.base.runtime.lifecycle import Service
 from loki_py.ring.kv.notifications import Notifications
 
 if TYPE_CHECKING:
@@ -18,7 +17,7 @@ def notifications_of(
     *,
     changed: Callable[[str], None],
     all_changed: Callable[[], None],
-) -> tuple[Mapping[str, Service], Callable[[str], Awaitable[None]]]:
+) -> tuple[Mapping[str, Notifications], Callable[[str], Awaitable[None]]]:
     """Return services to start, and a function to call `changed` in every process."""
 
     async def notify_this_process(tenant: str) -> None:

@@ -26,7 +26,7 @@ from loki_py.ruler.metrics import (
 from loki_py.ruler.notifier import Notifier, alertmanager_of
 from loki_py.ruler.relabel import check_steps
 from loki_py.ruler.remote_write import RemoteWriter, WriterSettings, remote_write_of
-from loki_py.ruler.service import Ruler
+from loki_py.ruler.service import Peers, Ruler
 from loki_py.ruler.store import RuleStore
 from loki_py.ruler.templates import TemplateContext
 from loki_py.ruler.trial import RuleTrials, RunCost
@@ -116,6 +116,8 @@ def ruler_component(
     news, notify = notifications_of(
         base, cluster, "rule", changed=ruler.changed, all_changed=ruler.changed
     )
+    if ring is not None:
+        ruler.peers = Peers(notify, lambda: all(n.is_watching for n in news.values()))
     services = {**reads.services, **({"ruler-ring": ring} if ring else {})}
     services |= {"notifier": notifier, "webhooks": webhooks, "remote-write": writer}
     services |= {"ruler": ruler, **news}

@@ -3,16 +3,29 @@
 Owns a task per group. The ruler notices a change at once if `changed` is called,
 otherwise within `poll_ns`. Noticing a tenant's first stored rules may take `IDLE_POLLS`
 polls.
+
+The rulers of a cluster take turns to poll the object store, and tell each other what
+has changed. So the number of listings does not grow with the number of rulers.
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Coroutine, Iterator, Mapping, Sequence
+from collections.abc import (
+    Awaitable,
+    Callable,
+    Collection,
+    Coroutine,
+    Iterable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
-from itertools import chain
+from itertools import chain, compress, islice
 from typing import Any, TypeAlias
 
+from loki_py.base.runtime.lanes import Lanes
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.scheduler import FairSemaphore
 from loki_py.base.runtime.tasks import Tasks, end_task, supervise
@@ -46,6 +59,9 @@ IDLE_POLLS = 15
 """A tenant without rules is checked once in this many polls, because each check is a
 listing of the object store. A change through the API triggers its own poll."""
 
+TENANTS_AT_ONCE = 128
+"""The groups of this many tenants are read, concurrently, before they are started."""
+
 ABANDONED_NS = 2 * STORED_NS
 """In a cluster, the alerts of an unknown group are resolved once they were not stored
 for this long. Until then, a ruler with other rule files may still evaluate it."""
@@ -57,16 +73,33 @@ Place: TypeAlias = tuple[str, str, str]
 
 
 @dataclass(frozen=True, slots=True)
-class _Polled:
-    """The groups of a poll, and the tenants whose groups could not be read."""
+class Peers:
+    """The other rulers.
 
-    groups: Mapping[Place, NamedGroup]
-    unread: frozenset[str]
+    Attributes:
+        notify: calls `Ruler.changed` in all of them.
+        can_hear: returns whether their notifications arrive at present.
+    """
+
+    notify: Callable[[str], Awaitable[None]]
+    can_hear: Callable[[], bool]
+
+
+@dataclass(slots=True)
+class _Polled:
+    """The groups by tenant, and the tenants whose groups could not be read."""
+
+    by_tenant: dict[str, Sequence[NamedGroup]] = field(default_factory=dict)
+    unread: set[str] = field(default_factory=set)
 
     @property
     def tenants(self) -> frozenset[str]:
         """The tenants that have groups, as far as is known."""
-        return self.unread.union(place[0] for place in self.groups)
+        return frozenset(self.unread).union(self.by_tenant)
+
+    def groups(self) -> Mapping[Place, NamedGroup]:
+        pairs = self.by_tenant.items()
+        return {(tenant, *each.place): each for tenant, own in pairs for each in own}
 
 
 class Ruler:
@@ -77,6 +110,9 @@ class Ruler:
         owns: returns whether this ruler evaluates a group, or None if the ring does not
             know; then the group stays with its current ruler. Omitted if this is the
             only ruler.
+
+    Attributes:
+        peers: None if this ruler does every poll itself.
     """
 
     def __init__(
@@ -92,6 +128,9 @@ class Ruler:
         self._evaluator = evaluator
         self._config, self._clock = evaluator.config, evaluator.clock
         self._owns = owns
+        self.peers: Peers | None = None
+        self._polled = _Polled()
+        self._lanes = Lanes("ruler")
         self._metrics = metrics
         self._slots = FairSemaphore(GROUPS_AT_ONCE, each_max=GROUPS_AT_ONCE_EACH)
         self._tasks: dict[Place, GroupTask] = {}
@@ -126,31 +165,16 @@ class Ruler:
 
     async def _poll_forever(self) -> None:
         self._notified.add("")  # begin with all tenants, also if this task restarts
-        polled = _Polled({}, frozenset())
         poll_ns = self._clock.monotonic_ns()
         while True:
             self._changed.clear()
             notified, self._notified = self._notified, set()
-            tenants: set[str] = set()
             try:
                 if "" in notified or self._clock.monotonic_ns() >= poll_ns:
                     poll_ns = self._clock.monotonic_ns() + self._config.poll_ns
-                    due = await asyncio.to_thread(
-                        self._due_tenants, of_all="" in notified
-                    )
-                    tenants = (due | polled.tenants | notified) - {""}
-                    tenants |= self._unresolved
-                    polled = await asyncio.to_thread(self._read_groups, tenants, {})
-                elif notified := notified | polled.unread:
-                    polled = await asyncio.to_thread(
-                        self._read_groups, notified, polled.groups
-                    )
-                self._reconcile(polled)
-                existing = {
-                    alerts_prefix(*at) for at in polled.groups if at[0] in tenants
-                }
-                for tenant in filter(self._config.serves, tenants - polled.unread):
-                    await self._find_abandoned(tenant, existing)
+                    await self._poll(notified)
+                else:
+                    await self._read(notified | self._polled.unread)
             except (LokiError, OSError) as error:
                 self._notified.add("")  # "" stands for all tenants: poll again soon
                 _log.warning("rules cannot be read", error=str(error))
@@ -160,8 +184,33 @@ class Ruler:
                 ):
                     await self._changed.wait()
 
+    async def _poll(self, notified: set[str]) -> None:
+        """Read the tenants that are due; "" in `notified` stands for all."""
+        polled, of_all = self._polled, "" in notified
+        tenants = (notified | polled.unread | self._unresolved) - {""}
+        with_files = await asyncio.to_thread(self._groups.tenants_with_files)
+        with_rules = polled.tenants.union(with_files)
+        if of_all or self._has_turn():
+            tenants |= with_rules
+            tenants |= await asyncio.to_thread(self._due_tenants, of_all=of_all)
+        else:
+            await self._read(with_rules - tenants, lists=False)
+        changed = await self._read(tenants, first=with_rules)
+        if self.peers and self.peers.can_hear() and not of_all:
+            for tenant in sorted(changed - notified):
+                await self.peers.notify(tenant)
+        read = filter(self._config.serves, tenants - polled.unread)
+        await asyncio.gather(*map(self._find_abandoned, sorted(read)))
+
+    def _has_turn(self) -> bool:
+        """Whether the ring gives this poll to us, or the others cannot be relied on."""
+        if self._owns is None or self.peers is None or not self.peers.can_hear():
+            return True
+        number = self._clock.now_ns() // self._config.poll_ns
+        return self._owns(("", "", str(number))) is not False
+
     def _due_tenants(self, *, of_all: bool) -> set[str]:
-        """Return the tenants to poll: those with rule files, new ones, and those due.
+        """Return the tenants to poll even if they have no rules: new and due ones.
 
         Each tenant in the object store is due once in IDLE_POLLS polls, or at once if
         `of_all` is set. Listing the tenants is a request too; it is repeated less often
@@ -178,27 +227,51 @@ class Ruler:
             if of_all
             else self._stored[self._polls % IDLE_POLLS :: IDLE_POLLS]
         )
-        return {*due, *(set(self._stored) - before), *self._groups.tenants_with_files()}
+        return {*due, *(set(self._stored) - before)}
 
-    def _read_groups(
-        self, tenants: Collection[str], before: Mapping[Place, NamedGroup]
-    ) -> _Polled:
-        """Read the groups of `tenants`; keep other tenants' from `before`. Blocking."""
-        found = {at: group for at, group in before.items() if at[0] not in tenants}
-        unread = set()
-        for tenant in filter(self._config.serves, tenants):
-            try:
-                groups = self._groups.groups(tenant)
-            except (LokiError, OSError) as error:
-                unread.add(tenant)
-                _log.warning("rules cannot be read", tenant=tenant, error=str(error))
-            else:
-                found |= {(tenant, *g.place): g for g in groups}
-        return _Polled(found, frozenset(unread))
+    async def _read(
+        self, tenants: Iterable[str], *, first: Collection[str] = (), lists: bool = True
+    ) -> set[str]:
+        """Read and start the tenants' groups; return the tenants that have changed.
 
-    def _reconcile(self, polled: _Polled) -> None:
+        Args:
+            first: the tenants that are known to have rules.
+            lists: whether the object store is read, or only the rule files.
+        """
+        read = self._groups.groups if lists else self._groups.groups_without_listing
+        served = filter(self._config.serves, tenants)
+        waiting = iter(sorted(served, key=lambda tenant: (tenant not in first, tenant)))
+        changed: set[str] = set()
+        while some := [*islice(waiting, TENANTS_AT_ONCE)]:
+            are_new = await asyncio.gather(*(self._read_one(t, read) for t in some))
+            if any(are_new):
+                changed.update(compress(some, are_new))
+                self._reconcile()
+        self._reconcile()
+        return changed
+
+    async def _read_one(
+        self, tenant: str, read: Callable[[str], Sequence[NamedGroup]]
+    ) -> bool:
+        """Return whether the groups have changed; after an error, they stay."""
+        polled = self._polled
+        try:
+            async with self._lanes.admitted(tenant):
+                groups = [*await self._lanes.call(read, tenant)]
+        except (LokiError, OSError) as error:
+            polled.unread.add(tenant)
+            _log.warning("rules cannot be read", tenant=tenant, error=str(error))
+            return False
+        polled.unread.discard(tenant)
+        before = polled.by_tenant.pop(tenant, [])
+        if groups:
+            polled.by_tenant[tenant] = groups
+        return groups != before
+
+    def _reconcile(self) -> None:
         """Start, replace and end tasks, so that each owned group has one task."""
-        for place, named in polled.groups.items():
+        groups = self._polled.groups()
+        for place, named in groups.items():
             if self._removing and alerts_prefix(*place) in self._removing:
                 continue  # it came back, and starts when its former alerts have ended
             known = self._tasks.get(place)
@@ -208,29 +281,28 @@ class Ruler:
                     self._tasks[place] = self._task_of(place, named, known)
             elif known is not None:
                 self._ending.start(self._tasks.pop(place).stop())
-        for place in self._tasks.keys() - polled.groups.keys():
-            if place[0] not in polled.unread:
-                ending = self._tasks.pop(place).forget()
-                self._remove(place[0], alerts_prefix(*place), ending)
-        self._forget_tenants(polled)
+        for place in self._tasks.keys() - groups.keys():
+            ending = self._tasks.pop(place).forget()
+            self._remove(place[0], alerts_prefix(*place), ending)
+        self._forget_tenants(self._polled)
 
-    async def _find_abandoned(self, tenant: str, existing: Collection[str]) -> None:
+    async def _find_abandoned(self, tenant: str) -> None:
         """Start to resolve the stored deliveries of groups that no longer exist.
 
         Such a group was removed while no ruler had it, or while a webhook was down.
-
-        Args:
-            existing: the `alerts_prefix` of each group.
         """
         self._unresolved.discard(tenant)
         if not (self._config.webhooks_of(tenant) and self._groups.is_complete(tenant)):
             return
         try:
-            found = await asyncio.to_thread(self._alerts.of, tenant)
+            async with self._lanes.admitted(tenant):
+                found = await self._lanes.call(self._alerts.of, tenant)
         except (LokiError, OSError) as error:
             self._unresolved.add(tenant)
             _log.warning("alerts cannot be read yet", tenant=tenant, error=str(error))
             return
+        groups = self._polled.by_tenant.get(tenant, ())
+        existing = {alerts_prefix(tenant, *each.place) for each in groups}
         stored = {at: each for at, each in found.items() if each and each.deliveries}
         others = [d for at in stored if at in existing for d in stored[at].deliveries]
         for prefix in stored.keys() - existing - self._removing:

@@ -200,10 +200,19 @@ class RuleStore:
 
     def groups(self, tenant: str) -> Sequence[NamedGroup]:
         """Return the groups of a tenant in Loki's order, without damaged ones."""
+        return self._with_files(tenant, self._stored(tenant))
+
+    def groups_without_listing(self, tenant: str) -> Sequence[NamedGroup]:
+        """Like `groups`, with the stored groups as they were last listed."""
+        return self._with_files(tenant, self._read.get(tenant, {}).values())
+
+    def _with_files(
+        self, tenant: str, stored: Iterable[NamedGroup | None]
+    ) -> Sequence[NamedGroup]:
         from_files = self._files.groups(tenant)
         names = {each.namespace for each in from_files}
-        stored = [e for e in self._stored(tenant) if e and e.namespace not in names]
-        return in_order([*from_files, *stored])
+        others = [each for each in stored if each and each.namespace not in names]
+        return in_order([*from_files, *others])
 
     def is_complete(self, tenant: str) -> bool:
         """Return whether the last call of `groups` could read all files and objects."""

@@ -23,6 +23,9 @@ class Notifications(TaskService):
         key: the topic's key in the store; its value is the tenant that changed last.
         changed: called with the tenant whose state changed.
         all_changed: called when messages may have been missed.
+
+    Attributes:
+        is_watching: whether messages arrive at present.
     """
 
     def __init__(
@@ -37,6 +40,7 @@ class Notifications(TaskService):
         self._key = key
         self._changed = changed
         self._all_changed = all_changed
+        self.is_watching = False
 
     async def notify(self, tenant: str) -> None:
         """Notify all processes, this one first, that the tenant's state changed."""
@@ -54,6 +58,7 @@ class Notifications(TaskService):
             try:
                 revision = (await self._kv.read(self._key)).revision
                 self._all_changed()
+                self.is_watching = True
                 failures = 0
                 watch = self._kv.watch(self._key, after_revision=revision)
                 async with contextlib.aclosing(watch) as batches:
@@ -65,5 +70,6 @@ class Notifications(TaskService):
                 _log.info(
                     "change notifications interrupted", key=self._key, error=str(error)
                 )
+            self.is_watching = False
             failures += 1
             await asyncio.sleep(backoff_s(failures))
