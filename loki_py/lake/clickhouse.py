@@ -7,6 +7,9 @@ written to a staging table and then replaces its partition atomically.
 If the user gives the table a TTL, a missing day may have expired. A second table then
 records the copied days, so that they are not copied again and again.
 
+A gateway may answer in ClickHouse's place. So every query must return a row, even if it
+finds nothing, and every change is read back.
+
 Blocking; runs in a child process.
 """
 
@@ -32,6 +35,7 @@ from loki_py.model.batch import EntryBatch, with_names_in_rest
 from loki_py.model.label_maps import MAP_TYPE, map_of_labels
 from loki_py.scan.spec import Columns
 from loki_py.storage.abc import ObjectStore
+from loki_py.storage.evidence import excerpt_of
 from loki_py.storage.packs import open_pack
 
 TABLE = "otel_logs"
@@ -85,7 +89,7 @@ _CREATE_COPIED = f"""
 CREATE TABLE IF NOT EXISTS {COPIED} (Tenant String, Day String, Digest String)
 ENGINE = ReplacingMergeTree ORDER BY (Tenant, Day)
 """
-_READ_COPIED = f"SELECT Digest FROM {COPIED} FINAL WHERE Tenant = %(tenant)s"  # noqa: S608
+_READ_COPIED = f"SELECT Day, Digest FROM {COPIED} FINAL WHERE Tenant = %(tenant)s"  # noqa: S608
 _WRITE_COPIED = f"INSERT INTO {COPIED} SELECT %(tenant)s, %(day)s, %(digest)s"
 
 _DROP_LIMITS = "max_table_size_to_drop", "max_partition_size_to_drop"
@@ -152,12 +156,13 @@ class _TenantCopy:
         definition = "".join(row[0] for row in self._rows_of(_DEFINITION_WITH_TTL))
         if definition:
             self._run(_CREATE_COPIED)
-            copied = {digest for (digest,) in self._rows_of(_READ_COPIED)}
+            copied = {digest for _, digest in self._rows_of(_READ_COPIED)}
         changed = found.keys() - days.keys()
         for name in changed:
             if definition:  # the day returns unchanged if its removal is undone
-                self._run(_WRITE_COPIED, day=name, digest="")
+                self._note_copied(name, "")
             self._run(f"ALTER TABLE {TABLE} DROP {_PARTITION}", day=name)
+            self._check_day(name, None)
         for name in sorted(days, reverse=True):
             digest = digest_of([definition, _digest(days[name])])
             if name not in found and digest in copied:
@@ -166,7 +171,7 @@ class _TenantCopy:
                 self._replace(name, days[name], has_ttl=bool(definition))
                 changed.add(name)
             if definition and digest not in copied:
-                self._run(_WRITE_COPIED, day=name, digest=digest)
+                self._note_copied(name, digest)
         return len(changed)
 
     def _replace(self, name: str, day: TableDay, *, has_ttl: bool) -> None:
@@ -177,34 +182,63 @@ class _TenantCopy:
             "Day": date.fromisoformat(name),
             "Digest": _digest(day),
         }
+        have_receipts = True
         for file in day.files:
             for batch in _batches_of(space.store, file):
                 columns = {
                     key: pa.repeat(value, len(batch))
                     for key, value in constants.items()
                 }
-                self._client.insert_arrow(
+                receipt = self._client.insert_arrow(
                     staging, pa.table(_columns_of(batch) | columns)
                 )
+                have_receipts &= bool(receipt.written_rows or receipt.query_id())
                 space.at_step("rows inserted")
         # The count detects repeated inserts, and inserts load-balanced to another
         # server. The staging table has the TTL too, which may have removed rows.
         [(count,)] = self._rows_of(f"SELECT count() FROM {staging}")  # noqa: S608
         wanted = sum(file.rows for file in day.files)
-        if count > wanted or (count < wanted and not has_ttl):
+        if count > wanted or (count < wanted and not (has_ttl and have_receipts)):
             raise Unavailable(f"{staging} has {count} rows of {name}, not {wanted}")
         change = (
             f"REPLACE {_PARTITION} FROM {staging}" if count else f"DROP {_PARTITION}"
         )
         self._run(f"ALTER TABLE {TABLE} {change}", day=name)
+        self._check_day(name, _digest(day) if count else None)
         space.at_step("day replaced")
         self._run(f"DROP TABLE {staging} SYNC")
 
-    def _run(self, command: str, **values: str) -> None:
-        self._client.command(command, {"tenant": self._tenant, **values})
+    def _check_day(self, name: str, digest: str | None) -> None:
+        """Raise Unavailable unless the day has only rows with this digest, or none."""
+        found = dict(self._rows_of(_DIGESTS)).get(name)
+        if found != (digest and [digest]):
+            raise Unavailable(
+                f"the change of {name} was acknowledged, but {TABLE} lacks it"
+            )
 
-    def _rows_of(self, query: str) -> Any:
-        return self._client.query(query, {"tenant": self._tenant}).result_rows
+    def _note_copied(self, name: str, digest: str) -> None:
+        self._run(_WRITE_COPIED, day=name, digest=digest)
+        if dict(self._rows_of(_READ_COPIED)).get(name) != digest:
+            raise Unavailable(
+                f"a row of {name} was acknowledged, but {COPIED} lacks it"
+            )
+
+    def _run(self, command: str, **values: str) -> None:
+        response = self._client.command(command, {"tenant": self._tenant, **values})
+        if isinstance(response, str) and response.lstrip().startswith("<"):
+            raise Unavailable(f"not ClickHouse's response: {excerpt_of(response)}")
+
+    def _rows_of(self, query: str) -> list[Any]:
+        in_one_row = f"SELECT groupArray(tuple(*)) FROM ({query})"  # noqa: S608
+        rows = self._client.query(in_one_row, {"tenant": self._tenant}).result_rows
+        if len(rows) != 1:
+            raise Unavailable(
+                f"not ClickHouse's response: {len(rows)} rows instead of 1"
+            )
+        # Some releases of ClickHouse name the parts of a tuple.
+        return [
+            (*each.values(),) if isinstance(each, dict) else each for each in rows[0][0]
+        ]
 
 
 def _digest(day: TableDay) -> str:

@@ -1,6 +1,7 @@
 """The ClickHouse sink, on the real engine through the driver's chDB backend."""
 
 import contextlib
+import itertools
 import json
 import socketserver
 import threading
@@ -11,6 +12,8 @@ from functools import partial
 import clickhouse_connect
 import pytest
 from clickhouse_connect.driver.exceptions import ClickHouseError
+from clickhouse_connect.driver.query import QueryResult
+from clickhouse_connect.driver.summary import QuerySummary
 from fakes.compactors import NOON
 from fakes.flushes import flush
 from fakes.lakes import (
@@ -27,8 +30,9 @@ from fakes.lakes import (
 from bench.support.server import Server
 from launcher.ports import free_port
 from loki_py.config.loader import parse_config, print_config
-from loki_py.errors import ConfigInvalid
+from loki_py.errors import ConfigInvalid, Unavailable
 from loki_py.lake.clickhouse import _TenantCopy, options_of, sync_tenant
+from loki_py.lake.snapshots import current_state
 
 TLS_HANDSHAKE = 0x16
 COUNT = "SELECT count() FROM otel_logs"
@@ -124,6 +128,58 @@ async def test_days_that_a_ttl_removes_fail_nothing_and_are_not_copied_again(tmp
 
 
 @pytest.mark.nightly
+class LosingClient:
+    """Answers one request as the driver does after a gateway's empty 200."""
+
+    def __init__(self, client, lost):
+        self._client, self._lost, self.count = client, lost, 0
+
+    def __getattr__(self, name):
+        empty = {"command": QuerySummary(), "insert_arrow": QuerySummary()}
+        empty["query"] = QueryResult([])
+        self.count += name in empty
+        if name in empty and self.count == self._lost:
+            return lambda *_: empty[name]
+        return getattr(self._client, name)
+
+
+@pytest.mark.parametrize("has_ttl", [False, True])
+async def test_copy_is_complete_or_fails_whichever_request_is_lost(tmp_path, has_ttl):
+    world, states = LakeWorld(tmp_path), []
+    for hours in ((-72, 11), (10, 13)):
+        world.flush(*hours)
+        await world.run()
+        states.append(dict(current_state(world.store, "t")[1].table.days))
+        if len(states) == 1:  # keep the packs of the first state readable
+            kept = {key: world.store.get(key) for key in world.store.list("t/packs/")}
+    for key, data in kept.items():
+        world.store.put(key, data)
+    before, after = states
+    del after[min(after)]
+    wanted = [(sum(file.rows for day in after.values() for file in day.files),)]
+    dsn, failures = f"chdb://{tmp_path}/target", 0
+    with contextlib.closing(clickhouse_connect.get_client(dsn=dsn)) as client:
+        copy = _TenantCopy(client, world.space, "t")
+        copy.sync({})
+        if has_ttl:
+            client.command(
+                "ALTER TABLE otel_logs MODIFY TTL TimestampTime + INTERVAL 70 YEAR"
+            )
+        for lost in itertools.count(1):
+            copy.sync(before)
+            losing = LosingClient(client, lost)
+            try:
+                _TenantCopy(losing, world.space, "t").sync(after)
+            except (ClickHouseError, Unavailable):
+                failures += 1
+                copy.sync(after)
+            assert client.query(COUNT).result_rows == wanted, lost
+            if losing.count < lost:
+                break
+
+    assert failures > 10
+
+
 def test_target_that_is_down_is_reported_and_blocks_no_other(tmp_path):
     down, up = f"http://user:hush@127.0.0.1:{free_port()}/logs", f"chdb://{tmp_path}/a"
     entries = list(entries_of())
