@@ -210,6 +210,13 @@ groups:
         annotations:
           summary: "Flushes fail on {{ $labels.instance }}."
 
+      - alert: LokiPyFlushLost
+        expr: loki_py_problems{kind="flush_lost"} > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The object store has lost a flush of {{ $labels.instance }}."
+
       - alert: LokiPyFlushOverdue
         expr: loki_py_problems{kind="flush_overdue"} > 0
         for: 15m

@@ -31,6 +31,7 @@ from loki_py.cluster.protocols import (
     LocalCopies,
     PatternSources,
 )
+from loki_py.deletion.removals import Removals
 from loki_py.distributor.rate_limits import Rates
 from loki_py.distributor.writes import StoreGroup, undivided
 from loki_py.errors import LokiError
@@ -248,8 +249,9 @@ def _ingester_of(
         flush_folder=Path(config.common.path_prefix) / "flush",
         index_lag_ns=index_lag_ns(config) if is_clustered(config) else 0,
         erase_delay_ns=config.compactor.grace_ns,
+        removals=Removals.of(config),
     )
-    return Ingester(
+    ingester = Ingester(
         settings,
         store=base.store.store,
         overrides=base.overrides,
@@ -260,3 +262,5 @@ def _ingester_of(
         claims=claims,
         write_packs=base.workers.packs.write if base.workers else None,
     )
+    base.store.watched.observe = ingester.audit.observe
+    return ingester

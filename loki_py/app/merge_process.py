@@ -60,11 +60,19 @@ def workspace_of(
 
     from loki_py.app.stores import store_of  # noqa: PLC0415
     from loki_py.compaction.workspace import Workspace  # noqa: PLC0415
+    from loki_py.config.storage_schema import LASTING_CLASSES  # noqa: PLC0415
 
-    store = store_of(config, environment, CollectorRegistry())
+    store = lasting = store_of(config, environment, CollectorRegistry())
     store.open()
+    if config.common.storage.s3.storage_class in LASTING_CLASSES:
+        lasting = store_of(
+            config, environment, CollectorRegistry(), is_for_lasting=True
+        )
+        lasting.open()
     folder = scratch_of(config, instance_id)
-    return Workspace(store.store, instance_id, folder, environment.clock)
+    return Workspace(
+        store.store, instance_id, folder, environment.clock, lasting_store=lasting.store
+    )
 
 
 if __name__ == "__main__":

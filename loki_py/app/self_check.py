@@ -149,6 +149,7 @@ class SelfCheck:
         if (ingester := self.ingester) is None or not ingester.is_running:
             return
         yield Kind.FLUSH_FAILS, ingester.flush_error
+        yield Kind.FLUSH_LOST, ingester.audit.problem
         yield Kind.DISK_FAILS, ingester.disk_error or self.probes["disk-probe"].error
         yield Kind.LOCAL_DATA_MISSING, "; ".join(ingester.missing)
         if (delay_ns := ingester.flush_delay_ns) > FLUSH_DELAY_NS_MAX:
@@ -195,6 +196,7 @@ class SelfCheck:
             store = store.unchecked
         with suppress(ObjectNotFound):
             store.get(PROBED_KEY)
+        self.base.store.watched.repeat_failed_read()
 
     def _measure_disks(self) -> None:
         """Measure each file system that takes pushed entries. Blocking."""

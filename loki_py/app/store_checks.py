@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 import os
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -11,24 +11,29 @@ from typing import TYPE_CHECKING, NamedTuple
 from prometheus_client import CollectorRegistry
 
 from loki_py.app.environment import SYSTEM
+from loki_py.app.limit_checks import overrides_of
 from loki_py.app.local_checks import local_findings
 from loki_py.app.machine import DataLock
 from loki_py.app.member_settings import is_clustered
 from loki_py.app.stores import WiredStore, store_of
 from loki_py.app.volumes import Volumes
 from loki_py.base.runtime.clock import Clock, SystemClock
+from loki_py.base.system.ownership import keeping_owners
 from loki_py.compaction.verify import Finding, RebuiltDay, findings_of, rebuild_index
 from loki_py.compaction.workspace import Workspace
 from loki_py.config.schema import Config
+from loki_py.deletion.removals import Removals
 from loki_py.deletion.requests import RequestState
 from loki_py.deletion.store import DeleteStore
-from loki_py.errors import ConfigInvalid, NotReady
-from loki_py.ingester.unflushed import unflushed_tenants
+from loki_py.errors import ConfigInvalid, NotReady, ObjectNotFound, Unavailable
+from loki_py.ingester.blockstore import HotFlush
+from loki_py.ingester.flush_checks import FlushChecks
+from loki_py.ingester.unflushed import hot_flushes, unflushed_tenants
 from loki_py.ring.kv.etcd import EtcdKv
 from loki_py.ring.settings import RingSettings
 from loki_py.ring.watcher import RingWatcher
 from loki_py.storage.abc import ObjectStore
-from loki_py.storage.inventory import has_objects, tenants_in
+from loki_py.storage.inventory import has_objects, problem_of, tenants_in
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
@@ -50,19 +55,46 @@ def verify_all(
     """
     with _store_to_read(config) as wired:
         store = wired.store
-        chosen = _chosen(store, tenants)
+        flushes = hot_flushes(Path(config.block_directory))
+        chosen = _chosen(store, tenants, flushes)
         # With a forgotten prefix, its first folder looks like an empty tenant.
         if config.common.storage.remote and not any(
-            has_objects(store, each) for each in chosen
+            each in flushes or has_objects(store, each) for each in chosen
         ):
             raise ConfigInvalid("the bucket has no tenant; check its name and prefix")
         for tenant in chosen:
-            yield from findings_of(store, tenant, partial(on_pack, tenant))
+            lost = _lost_flushes(config, store, tenant, flushes.get(tenant, ()))
+            yield from lost.values()
+            for finding in findings_of(store, tenant, partial(on_pack, tenant)):
+                if not any(key in finding.problem for key in lost):
+                    yield finding
     if not tenants:
         folders = config.wal_directory, config.block_directory
         yield from local_findings(*map(Path, folders))
         for record in Volumes(config).missing():
             yield Finding(record.problem, record.remedy)
+
+
+def _lost_flushes(
+    config: Config, store: ObjectStore, tenant: str, flushes: Sequence[HotFlush]
+) -> dict[str, Finding]:
+    """Return a finding for each local flush that the store lacks, by a missing key."""
+    overrides = overrides_of(config, CollectorRegistry())
+    checks = FlushChecks(store, Removals.of(config), overrides, SystemClock())
+    if not (incomplete := checks.incomplete(flushes)):
+        return {}
+    overrides.load()
+    try:
+        keys = checks.judge(tenant, incomplete).lost.values()
+    except Unavailable as error:
+        key = incomplete[0].record.ulid
+        problem = f"the flush {key} cannot be checked: {error}"
+        return {problem: Finding(problem, "remove that cause, and verify again")}
+    repair = (
+        f"keep {config.block_directory}, which still has its lines, and start or "
+        "restart the store: it uploads them again"
+    )
+    return {key: Finding(problem_of(key, ObjectNotFound()), repair) for key in keys}
 
 
 class SqlDatabase(NamedTuple):
@@ -127,7 +159,12 @@ def rebuild_all(
     clock, folder = SystemClock(), Path(config.common.path_prefix)
     if is_clustered(config):
         asyncio.run(_check_unused(config, clock))
-    with DataLock(folder), _store_of(config, opened=True) as wired:
+    objects = [] if config.common.storage.remote else [Path(config.chunks_directory)]
+    with (
+        keeping_owners(folder, *objects),
+        DataLock(folder),
+        _store_of(config, opened=True) as wired,
+    ):
         space = Workspace(wired.store, "rebuild", folder, clock)
         for tenant in _chosen(wired.store, tenants):
             for found in rebuild_index(space, tenant):
@@ -159,13 +196,13 @@ def _store_of(config: Config, *, opened: bool) -> Iterator[WiredStore]:
 
 
 def _chosen(
-    store: ObjectStore, tenants: Collection[str], unflushed: Collection[str] = ()
+    store: ObjectStore, tenants: Collection[str], local: Collection[str] = ()
 ) -> list[str]:
     """Return the named tenants, or all if none is named.
 
     Raises: ConfigInvalid for an unknown name, so that a typo does not pass as healthy.
     """
-    found = sorted({*tenants_in(store), *unflushed})
+    found = sorted({*tenants_in(store), *local})
     if unknown := sorted(set(tenants) - set(found)):
         raise ConfigInvalid(f"the store has no tenant {unknown[0]!r}")
     return [each for each in found if each in tenants or not tenants]

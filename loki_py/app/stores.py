@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cache, partial
 from pathlib import Path
+from typing import Self
 
 from prometheus_client import CollectorRegistry
 
@@ -16,7 +17,7 @@ from loki_py.app.former_store import choose_store, mark_if_new
 from loki_py.app.member_settings import disk_folders_of
 from loki_py.base.runtime.logs import logger_of
 from loki_py.config.schema import Config
-from loki_py.config.storage_schema import StorageConfig
+from loki_py.config.storage_schema import LASTING_CLASSES, StorageConfig
 from loki_py.errors import ConfigInvalid, Unavailable
 from loki_py.ingester.history_files import HistoryFiles
 from loki_py.storage.abc import Bucket, ObjectStore
@@ -30,6 +31,7 @@ from loki_py.storage.caching import CachingStore
 from loki_py.storage.deferred import DeferredStore
 from loki_py.storage.filesystem import FilesystemStore
 from loki_py.storage.identity import CheckedStore, MountedStore
+from loki_py.storage.watched import WatchedStore
 
 log = logger_of("store")
 
@@ -41,6 +43,7 @@ class WiredStore:
     Attributes:
         store: the uncached store, used for writing.
         reads: used by queries; either `store` or a cache in front of `store`.
+        watched: the layer of `store` that all requests pass.
         open: connects; may block.
         location: returns the base URL of object keys, for other programs; may block.
         closing: the functions to call on shutdown, in this order.
@@ -51,12 +54,20 @@ class WiredStore:
 
     store: ObjectStore
     reads: ObjectStore
+    watched: WatchedStore
     open: Callable[[], None]
     location: Callable[[], str]
     closing: tuple[Callable[[], None], ...] = ()
     buckets: Sequence[Bucket] = ()
     shared: SharedCache | None = None
     uses_former: Callable[[], bool] = lambda: False
+
+    @classmethod
+    def of(
+        cls, store: ObjectStore, start: Callable[[], None], location: Callable[[], str]
+    ) -> Self:
+        watched = WatchedStore(store)
+        return cls(watched, watched, watched, start, location)
 
     def check(self) -> bool:
         """Return `uses_former`; raise Unavailable if a listing would be refused."""
@@ -91,15 +102,19 @@ def store_of(
     *,
     member_id: str = "",
     check_in_main: Callable[[], bool] | None = None,
+    is_for_lasting: bool = False,
 ) -> WiredStore:
     """Return the store of `common.storage`, not opened yet.
 
     Args:
         member_id: the instance id of a cluster's member, whose store must be checked.
         check_in_main: for a worker, calls `WiredStore.check` of the main process.
+        is_for_lasting: whether a storage class of `LASTING_CLASSES` applies.
     """
     storage, caches = config.common.storage, config.chunk_store.cache
-    wired = _uncached(config, environment, registry, check_in_main)
+    wired = _uncached(
+        config, environment, registry, check_in_main, is_for_lasting=is_for_lasting
+    )
     if member_id:
         place = f"{member_id} uses {config.place_of(storage)}"
         history = HistoryFiles(disk_folders_of(config))
@@ -150,10 +165,14 @@ def _uncached(
     environment: Environment,
     registry: CollectorRegistry,
     check_in_main: Callable[[], bool] | None,
+    *,
+    is_for_lasting: bool,
 ) -> WiredStore:
     storage = config.common.storage
     places = [storage] if storage.former is None else [storage, storage.former]
     remote = [each for each in places if each.remote]
+    if not is_for_lasting:
+        remote = [*map(_without_lasting_class, remote)]
     buckets = environment.buckets_of(remote, registry) if remote else ()
     remaining = iter(buckets)
     stores: list[FilesystemStore | Bucket] = [
@@ -166,13 +185,20 @@ def _uncached(
     configured, former = stores[0], stores[-1]
     if check_in_main is not None:
         read = _WorkersStore(configured, former, check_in_main)
-        return WiredStore(read, read, lambda: None, str, closing, buckets)
-    if former is configured:
+        wired = WiredStore.of(read, lambda: None, str)
+    elif former is configured:
         url = partial(_url_of, config, storage)
-        return WiredStore(
-            configured, configured, configured.start, url, closing, buckets
-        )
-    return replace(_either(config, configured, former, buckets), closing=closing)
+        wired = WiredStore.of(configured, configured.start, url)
+    else:
+        wired = _either(config, configured, former, buckets)
+    return replace(wired, closing=closing, buckets=buckets)
+
+
+def _without_lasting_class(place: StorageConfig) -> StorageConfig:
+    if place.s3.storage_class not in LASTING_CLASSES:
+        return place
+    s3 = place.s3.model_copy(update={"storage_class": ""})
+    return place.model_copy(update={"s3": s3})
 
 
 def _either(
@@ -211,8 +237,8 @@ def _either(
     def location() -> str:
         return _url_of(config, places[uses_former()])
 
-    return WiredStore(
-        deferred, deferred, open_both, location, (), buckets, uses_former=uses_former
+    return replace(
+        WiredStore.of(deferred, open_both, location), uses_former=uses_former
     )
 
 

@@ -23,8 +23,8 @@ from loki_py.base.runtime.clock import Clock, new_ulid
 from loki_py.base.runtime.logs import logger_of
 from loki_py.compaction.installations import CONFIRM_COMMAND, Installations
 from loki_py.config.units import DAY_NS, HOUR_NS, MINUTE_NS, print_time
-from loki_py.errors import ObjectNotFound
 from loki_py.storage.abc import ObjectStore
+from loki_py.storage.confirmed import read_listed
 from loki_py.storage.inventory import keys_of, tenants_in
 from loki_py.storage.removal import Reason, remove_object
 
@@ -184,7 +184,7 @@ class Holds:
         self._doubted_ns = None
 
     def _read(self, *, write: bool) -> None:
-        found = list(filter(None, map(self._record_at, self._keys())))
+        found = filter(None, read_listed(self._keys, self._record_at).values())
         record = max(found, key=lambda each: each.now_ns, default=self._record)
         if record is None:
             record = StoreRecord(self._last_write_ns(), self.has_overrides())
@@ -198,8 +198,6 @@ class Holds:
     def _record_at(self, key: str) -> StoreRecord | None:
         try:
             return decoder_of(StoreRecord).decode(self.store.get(key))
-        except ObjectNotFound:
-            return None  # another compactor has just renewed it
         except msgspec.MsgspecError as error:
             log.warning("the compactor's record is damaged", key=key, error=str(error))
             return None

@@ -4,6 +4,7 @@ Blocking; they run in the merge process, since large index files take much memor
 """
 
 from collections.abc import Collection, Iterable
+from typing import NamedTuple
 
 import numpy as np
 
@@ -11,35 +12,63 @@ from loki_py.base.runtime.clock import new_ulid
 from loki_py.compaction.catalog import FileSummary, folder_of
 from loki_py.compaction.plan import stored_of
 from loki_py.compaction.workspace import Workspace
-from loki_py.errors import CorruptData, ObjectNotFound, UnknownVersion
+from loki_py.errors import CorruptData, UnknownVersion
 from loki_py.index.files import decode_index_file, encode_index_file
 from loki_py.model.object_keys import ObjectKey
 from loki_py.model.tombstones import Tombstones
-from loki_py.storage.inventory import problem_of, read_entry
+from loki_py.storage.confirmed import read_listed
+from loki_py.storage.inventory import keys_of, problem_of, read_entry
+
+
+class ListedIndex(NamedTuple):
+    """One listing of a tenant's index, of which every new file was read.
+
+    Attributes:
+        files: the new files that are readable.
+        damaged: an error message for each of the other new files.
+    """
+
+    keys: set[str]
+    files: list[FileSummary]
+    damaged: dict[str, str]
 
 
 def summarize(
-    space: Workspace, keys: Iterable[str]
-) -> tuple[list[FileSummary], dict[str, str]]:
-    """Return the readable index files, and an error message for each damaged file.
+    space: Workspace,
+    tenant: str,
+    known: Collection[str] = (),
+    listed: Iterable[str] | None = None,
+) -> ListedIndex:
+    """List the index, and read the files that are not `known`.
 
-    Files that have been deleted meanwhile are skipped.
+    Args:
+        listed: a listing that the caller has just made.
 
     Raises:
         UnknownVersion: a newer release wrote a file, so the live files are unknown.
-        Unavailable.
+        Unavailable: also if a listed file is missing.
     """
-    files, damaged = [], {}
-    for key in sorted(keys):
+    made = [] if listed is None else [sorted(listed)]
+
+    def listing() -> Iterable[str]:
+        return made.pop() if made else keys_of(space.store, tenant, "index")
+
+    def read(key: str) -> FileSummary | str | None:
+        if key in known:
+            return None
         try:
-            files.append(FileSummary.of(key, decode_index_file(space.store.get(key))))
+            return FileSummary.of(key, decode_index_file(space.store.get(key)))
         except UnknownVersion as error:
             raise UnknownVersion(problem_of(key, error)) from error
         except CorruptData as error:
-            damaged[key] = problem_of(key, error)
-        except ObjectNotFound:
-            continue
-    return files, damaged
+            return problem_of(key, error)
+
+    found = read_listed(listing, read)
+    return ListedIndex(
+        set(found),
+        [each for each in found.values() if isinstance(each, FileSummary)],
+        {key: each for key, each in found.items() if isinstance(each, str)},
+    )
 
 
 def index_pack(space: Workspace, tenant: str, key: str) -> FileSummary:

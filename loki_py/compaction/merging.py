@@ -33,11 +33,11 @@ from loki_py.compaction.rewrite import Rewriter
 from loki_py.compaction.schedule import Group
 from loki_py.compaction.workspace import Overtaken, Superseded, Workspace
 from loki_py.deletion.due import Due
-from loki_py.errors import CorruptData, LokiError, ObjectNotFound
+from loki_py.errors import CorruptData, LokiError
 from loki_py.index.files import MergeRecord, PackEntry
 from loki_py.model.object_keys import day_of
 from loki_py.model.tombstones import NO_TOMBSTONES, StreamTombstones, Tombstones
-from loki_py.storage.inventory import keys_of
+from loki_py.storage.confirmed import has_object
 from loki_py.storage.removal import Reason, remove_object
 
 log = logger_of("compactor")
@@ -232,17 +232,16 @@ def _check_current(
     space: Workspace, job: MergeJob, entries: Sequence[PackEntry]
 ) -> None:
     """Raise Superseded if another compactor removed the merge's sources or packs."""
-    listed = set(keys_of(space.store, job.tenant, "index"))
-    new, _ = summarize(space, listed.difference(job.known))
+    listed, new, _ = summarize(space, job.tenant, job.known)
     replaced = {key for file in new for key in file.replaces}
     for file in job.files:
         if file.key in replaced or file.key not in listed:
             raise Overtaken(f"another compactor has replaced {file.key}")
     for entry in entries:
-        try:
-            space.store.size(entry.key)
-        except ObjectNotFound as error:
-            raise Superseded(f"another compactor has deleted {entry.key}") from error
+        if not has_object(space.store, entry.key):
+            raise Superseded(
+                f"another compactor has deleted {entry.key}, or the store has lost it"
+            )
 
 
 def _publish(
@@ -286,7 +285,10 @@ class _Uploads:
     def add(self, path: Path, timestamp_ns: int) -> str:
         key = self.space.new_key(self.job.tenant, "packs", day_of(timestamp_ns))
         self.keys.append(key)
-        self.space.store.put(key, path)
+        store = self.space.store
+        if self.job.group.will_keep(path.stat().st_size):
+            store = self.space.lasting_store or store
+        store.put(key, path)
         self.space.at_step("pack written")
         return key
 
@@ -297,10 +299,9 @@ class _Uploads:
         """
         store, job = self.space.store, self.job
         try:
-            listed = set(keys_of(store, job.tenant, "index"))
             # During a long merge, another compactor may have indexed the uploaded
             # packs. Packs that are indexed must stay.
-            new, _ = summarize(self.space, listed.difference(job.known))
+            new = summarize(self.space, job.tenant, job.known).files
             for key in sorted(set(self.keys) - pack_keys_of(new)):
                 remove_object(store, key, Reason.FAILED_WRITE)
         except (LokiError, OSError) as error:

@@ -56,6 +56,7 @@ class Group(NamedTuple):
         pack_bytes: the compressed size at which another pack is started.
         has_tail: whether a cut divides the files' window. The file after that cut takes
             the place of the last source in flush order, rather than that of the first.
+        is_final: whether no further merge of the result is expected.
     """
 
     files: Files
@@ -63,13 +64,26 @@ class Group(NamedTuple):
     cuts_ns: tuple[int, ...] = ()
     pack_bytes: int = windows.PACK_BYTES_MAX
     has_tail: bool = False
+    is_final: bool = False
+
+    def will_keep(self, object_bytes: int) -> bool:
+        """Return whether later merges will probably keep a new pack of this size."""
+        has_windows = len(self.cuts_ns) > self.has_tail
+        is_large = object_bytes >= TINY_PACK_SHARE * self.pack_bytes
+        return self.is_final or (has_windows and is_large)
 
     @classmethod
     def alone(cls, file: FileSummary, live: Sequence[FileSummary]) -> "Group":
         """Return the group that rewrites only those packs of a file that lose rows."""
         settled = pack_keys_of([file] if file.is_in_place else [])
         day = [each for each in live if each.day == file.day]
-        return cls((file,), frozenset(settled), (), windows.pack_bytes_of(day))
+        return cls(
+            (file,),
+            frozenset(settled),
+            (),
+            windows.pack_bytes_of(day),
+            is_final=file.is_merged,
+        )
 
 
 def groups_of(
@@ -141,7 +155,10 @@ def _due_in_day(
     for window, found in by_window.items():
         if closed_ns is None or _is_closed(found, ends_ns[window], now_ns, closed_ns):
             runs = _runs(found, {file.key for file in found})
-            yield from (group_of(r) for r in runs if len(r) > 1 or _gains_alone(r[0]))
+            due = (run for run in runs if len(run) > 1 or _gains_alone(run[0]))
+            yield from (
+                group_of(r)._replace(is_final=len(r) == len(found)) for r in due
+            )
         elif tiers := [*filter(_is_due, _runs(found, _smallest_tier(found)))]:
             yield from map(group_of, tiers)
         elif overlapping := _overlapping(found):

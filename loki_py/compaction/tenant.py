@@ -27,7 +27,7 @@ from loki_py.compaction.catalog import (
 )
 from loki_py.compaction.cleaning import Cleaner
 from loki_py.compaction.conflicts import find_conflicts
-from loki_py.compaction.index_jobs import index_pack, summarize
+from loki_py.compaction.index_jobs import ListedIndex, index_pack, summarize
 from loki_py.compaction.merging import MergeJob, drop_files, merge_files
 from loki_py.compaction.policy import AgeClock, CompactionPolicy
 from loki_py.compaction.process import JobRunner
@@ -253,9 +253,10 @@ class TenantCompactor:
     def refresh(self) -> None:
         """List the tenant's objects, and read the new index files. Blocking."""
         tools, catalog = self._tools, self.catalog
-        listed = set(keys_of(tools.store, self.tenant, "index"))
-        new = listed - catalog.keys()
-        files, damaged = tools.jobs.run(summarize, new) if new else ([], {})
+        index = ListedIndex(set(keys_of(tools.store, self.tenant, "index")), [], {})
+        if index.keys - (known := catalog.keys()):
+            index = tools.jobs.run(summarize, self.tenant, known, index.keys)
+        listed, files, damaged = index
         # List packs after the index, so that no indexed pack appears to be missing.
         packs = set(keys_of(tools.store, self.tenant, "packs"))
         for key in catalog.keys() - listed:

@@ -5,6 +5,7 @@
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from functools import partial
 
 from loki_py.compaction.catalog import Catalog, FileSummary, folder_of, pack_keys_of
 from loki_py.compaction.index_jobs import copy_index, index_pack
@@ -19,6 +20,7 @@ from loki_py.errors import (
 )
 from loki_py.index.files import decode_index_file
 from loki_py.storage.abc import ObjectStore
+from loki_py.storage.confirmed import has_object, read_listed
 from loki_py.storage.inventory import decode_pack, keys_of, problem_of, read_entry
 from loki_py.storage.removal import Reason, remove_object
 
@@ -79,21 +81,31 @@ class CheckedCatalog:
     """A tenant's catalog, and the errors of index files that cannot be read."""
 
     catalog: Catalog = field(default_factory=Catalog)
-    errors: dict[str, CorruptData] = field(default_factory=dict)
+    errors: _Errors = field(default_factory=dict)
 
     @classmethod
     def of(cls, store: ObjectStore, tenant: str) -> "CheckedCatalog":
-        found = cls()
-        for key in keys_of(store, tenant, "index"):
+        missed: set[str] = set()
+
+        def read(key: str) -> FileSummary | CorruptData | ObjectNotFound:
             try:
-                file = decode_index_file(store.get(key))
+                return FileSummary.of(key, decode_index_file(store.get(key)))
             except CorruptData as error:
-                found.errors[key] = error
-                found.catalog.damaged[key] = problem_of(key, error)
-            except ObjectNotFound:
-                continue
+                return error
+            except ObjectNotFound as error:
+                if key in missed:  # it is still listed, so no compactor has deleted it
+                    return error
+                missed.add(key)
+                raise
+
+        found = cls()
+        listing = partial(keys_of, store, tenant, "index")
+        for key, file in read_listed(listing, read).items():
+            if isinstance(file, FileSummary):
+                found.catalog.files[key] = file
             else:
-                found.catalog.files[key] = FileSummary.of(key, file)
+                found.errors[key] = file
+                found.catalog.damaged[key] = problem_of(key, file)
         found.catalog.packs = set(keys_of(store, tenant, "packs"))
         return found
 
@@ -150,6 +162,9 @@ def rebuild_index(space: Workspace, tenant: str) -> Iterator[RebuiltDay]:
             problems[key] = problem_of(key, error)
     for key in () if problems else listing.errors:
         remove_object(store, key, Reason.REPLACED)
+    # A pack leaves the index only if the store says that this very key is missing.
+    unlisted = sorted(pack_keys_of(catalog.files.values()) - catalog.packs)
+    catalog.packs.update(key for key in unlisted if has_object(store, key))
     lost: set[str] = set()
     while file := next(_incomplete(catalog), None):
         lost |= pack_keys_of([file]) - catalog.packs

@@ -19,6 +19,7 @@ from loki_py.index.files import (
 )
 from loki_py.model.object_keys import ObjectKey, ObjectKind
 from loki_py.storage.abc import ObjectStore
+from loki_py.storage.confirmed import put_confirmed
 from loki_py.storage.inventory import problem_of
 
 AtStep = Callable[[str], None]
@@ -40,6 +41,7 @@ class Workspace:
     Attributes:
         writer: the name of this instance; it is part of every new object key.
         folder: where each merge makes a folder for its temporary files.
+        lasting_store: the same store, with the storage class for packs that will stay.
     """
 
     store: ObjectStore
@@ -47,6 +49,7 @@ class Workspace:
     folder: Path
     clock: Clock
     at_step: AtStep = lambda _: None
+    lasting_store: ObjectStore | None = None
 
     def new_key(self, tenant: str, kind: ObjectKind, day: str) -> str:
         ulid = new_ulid(self.clock.now_ns())
@@ -91,6 +94,6 @@ class Workspace:
     def put_index(self, key: str, data: bytes) -> FileSummary:
         """Check that an index file can be decoded, then store it."""
         summary = FileSummary.of(key, decode_index_file(data))
-        self.store.put(key, data)
+        put_confirmed(self.store, key, data)
         self.at_step("index written")
         return summary

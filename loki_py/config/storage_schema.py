@@ -100,6 +100,12 @@ class S3SseConfig(Section):
         return self
 
 
+LASTING_CLASSES = frozenset(
+    {"STANDARD_IA", "ONEZONE_IA", "GLACIER_IR", "NEARLINE", "COLDLINE", "ARCHIVE"}
+)
+"""The storage classes in which an object is billed for at least 30 days."""
+
+
 class S3Config(BucketConfig):
     """`common.storage.s3`: objects in a bucket; used if a bucket is set.
 
@@ -110,7 +116,8 @@ class S3Config(BucketConfig):
             the environment, of AWS's files or of the machine's role are used.
         force_path_style: put the bucket into the path, not into the host name.
         put_checksum: the checksum that the server verifies for uploads.
-        storage_class: the class of new objects; empty means the bucket's default.
+        storage_class: the class of new objects; empty means the bucket's default. One
+            of `LASTING_CLASSES` is only for the packs that no merge will replace soon.
     """
 
     scheme = "s3"

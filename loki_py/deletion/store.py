@@ -32,6 +32,7 @@ from loki_py.errors import (
 )
 from loki_py.model.object_keys import prefix_of
 from loki_py.storage.abc import ObjectStore
+from loki_py.storage.confirmed import put_confirmed
 
 REQUESTS_MAX = 10_000
 """Limit on a tenant's requests that are not cancelled, as every query checks them."""
@@ -100,8 +101,10 @@ class DeleteStore:
             created_ns=max(now_ns, created_ns_of(ulid)),
         )
         name = f"{ulid}-{request.id}.{RequestState.RECEIVED.value}"
-        self._store.put(
-            f"{prefix_of(tenant, 'deletes')}{name}", encode_request(request)
+        put_confirmed(
+            self._store,
+            f"{prefix_of(tenant, 'deletes')}{name}",
+            encode_request(request),
         )
         return request
 
@@ -158,13 +161,13 @@ class DeleteStore:
         """Mark a request as cancelled or processed; unknown ids are ignored."""
         for key in self._live(tenant):
             if id_of(key) == request_id:
-                self._store.put(marker_of(key, state), b"")
+                put_confirmed(self._store, marker_of(key, state), b"")
 
     def mark_erased(self, tenant: str, request_ids: Collection[str]) -> None:
         """Mark requests as erased, even if they were cancelled meanwhile."""
         for key in self._states(tenant):
             if id_of(key) in request_ids:
-                self._store.put(marker_of(key, RequestState.ERASED), b"")
+                put_confirmed(self._store, marker_of(key, RequestState.ERASED), b"")
 
     def _live(self, tenant: str) -> dict[str, RequestState]:
         return _live_of(self._states(tenant))

@@ -27,6 +27,9 @@ import shutil
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
 
 from loki_py.base.encoding.checksum import Buffer
 from loki_py.base.runtime.logs import logger_of
@@ -98,6 +101,17 @@ class LocalFile:
     def release_pages(self) -> None:
         """Release the mapped pages; the next read just maps them again."""
         self._map.release_pages()
+
+
+class HotFlush(NamedTuple):
+    """A flush, and its block files."""
+
+    record: FlushRecord
+    files: Sequence[LocalFile]
+
+    @property
+    def line_bytes(self) -> int:
+        return sum(local.parts[self.record.tenant].line_bytes for local in self.files)
 
 
 class BlockStore:
@@ -253,6 +267,37 @@ class BlockStore:
         for local in files:
             local.parts[record.tenant].flushed = record.ulid
 
+    async def replace_record(self, old: FlushRecord, new: FlushRecord) -> None:
+        """Let a later flush of the same files take the place of an earlier one.
+
+        If the disk fails, the next start finds the old record, and checks its flush.
+        """
+        files = self.flush_of(old).files
+
+        def write() -> None:
+            with contextlib.suppress(OSError):
+                if not any(local.is_damaged for local in files):
+                    self.write_record(new)
+                self._record_path(old.ulid).unlink(missing_ok=True)
+
+        await asyncio.to_thread(write)
+        del self.records[old.ulid]
+        self.add_record(new, files)
+
+    def clear_packs(self, records: Iterable[FlushRecord]) -> None:
+        """Rewrite the records of merged flushes without their packs. Blocking.
+
+        A record stays while other tenants use its files. This spares the next start the
+        search for its entries.
+        """
+        for record in records:
+            with contextlib.suppress(OSError):
+                if self._record_path(record.ulid).exists():
+                    self.write_record(msgspec.structs.replace(record, packs=()))
+
+    def flush_of(self, record: FlushRecord) -> HotFlush:
+        return HotFlush(record, [self.files[n] for n in self.generations_of(record)])
+
     def generations_of(self, record: FlushRecord) -> Sequence[int]:
         """Return the generations of the block files of a flush in the hot tier."""
         return self._generations[record.ulid]
@@ -293,7 +338,7 @@ class BlockStore:
         The files stay on disk until `delete_unused` is called.
         """
         del self.records[record.ulid]
-        files = [self.files[each] for each in self.generations_of(record)]
+        files = self.flush_of(record).files
         return [(local.parts.pop(record.tenant), local) for local in files]
 
     @property

@@ -7,11 +7,14 @@ Format (docs/formats/flushed.md, version 2):
 Pure; `blockstore` reads and writes the files.
 """
 
+from dataclasses import replace
+
 import msgspec
 
 from loki_py.base.encoding.checksum import crc32c
 from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.errors import BadChecksum, Undecodable, UnknownVersion
+from loki_py.model.object_keys import parts_of_key
 
 VERSION = 2
 OBSOLETE_VERSION = 1
@@ -31,7 +34,8 @@ class FlushRecord(msgspec.Struct, frozen=True, kw_only=True):
         ulid: the id of the flush; ids sort by time.
         tenant: the tenant whose entries were flushed.
         files: the ids of the block files from which the tenant's entries were flushed.
-        packs: object keys of the packs that hold the flushed entries.
+        packs: object keys of the packs that hold the flushed entries; none if other
+            ingesters or a merge have taken the entries over.
         flushed_ns: wall clock at which pack and index were durable.
         duplicates: the number of entries that occurred in more than one file.
     """
@@ -43,6 +47,18 @@ class FlushRecord(msgspec.Struct, frozen=True, kw_only=True):
     packs: tuple[str, ...]
     flushed_ns: int
     duplicates: int
+
+    @property
+    def index_key(self) -> str:
+        """The key of the index file, of a flush with packs."""
+        pack = parts_of_key(self.packs[0])
+        assert pack is not None
+        return replace(pack, kind="index", ulid=self.ulid).text
+
+    @property
+    def keys(self) -> tuple[str, ...]:
+        """The keys of all objects of the flush."""
+        return (*self.packs, self.index_key) if self.packs else ()
 
 
 class _Versioned(msgspec.Struct):

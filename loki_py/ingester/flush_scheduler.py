@@ -71,6 +71,7 @@ class FlushScheduler:
         config: IngesterConfig,
         *,
         hot_tier: HotTier,
+        lanes: Lanes,
         clock: Clock,
         metrics: IngesterMetrics,
         on_flushed: OnFlushed,
@@ -83,7 +84,7 @@ class FlushScheduler:
         self._clock = clock
         self._metrics = metrics
         self._on_flushed = on_flushed
-        self._lanes = Lanes("flush")
+        self._lanes = lanes
         self._flushing: set[str] = set()  # these tenants flush, or wait for a lane
         self._flush_ended = asyncio.Condition()
         self._quarantining = asyncio.Lock()
@@ -115,7 +116,8 @@ class FlushScheduler:
         Raises: Unavailable if the object store refuses.
         """
         await self.flush_files([*self._blocks.files.values()], successors)
-        await self._enforce_limits()
+        await self._hot_tier.check_all()
+        self.forget_idle_streams()
 
     async def flush_files(
         self, files: Iterable[LocalFile], successors: Successors | None = None

@@ -4,7 +4,7 @@ Blocking; runs on a worker thread. Owns only one temporary file per pack. It wri
 pack, then the index, then the local flush record: after a crash in between, entries
 exist twice at worst, and reading drops duplicates. Packs and index file are stored
 under the day of the flush's newest entry, so finding them does not depend on the
-ingester's clock.
+ingester's clock. Each object is looked up after its upload, before the next step.
 
 The rows of a pack are sorted by stream (service, fingerprint) and time. A pack is
 written in slices that are small enough to sort in memory. A slice is either several
@@ -18,6 +18,7 @@ import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
+from functools import partial
 from itertools import pairwise
 from pathlib import Path
 from typing import BinaryIO, NamedTuple, TypeAlias
@@ -40,8 +41,10 @@ from loki_py.ingester.selection import FIRST_NS, LAST_NS
 from loki_py.model.batch import EntryBatch, Rows, StreamIndex, Timestamps, concat
 from loki_py.model.labels import LabelSet
 from loki_py.model.object_keys import index_key, pack_key
+from loki_py.model.tombstones import NO_TOMBSTONES, Tombstones
 from loki_py.scan.spec import TIMES_ONLY, Columns, ReadStats
 from loki_py.storage.abc import ObjectStore
+from loki_py.storage.confirmed import put_confirmed
 
 SLICE_BYTES = 8 << 20
 """Approximate size of a slice; entries with the same timestamp are never separated."""
@@ -142,6 +145,7 @@ class PackJob:
     line_bytes: int
     is_small: bool
     is_urgent: bool
+    removed: Tombstones = NO_TOMBSTONES
     part: int = 0
     parts_count: int = 1
 
@@ -209,6 +213,7 @@ class _BlockMerge:
         self.ahead: EntryBatch | None = None
         self._files = files
         self._streams, self._numbers = _numbered(tenant, files)
+        self._removed = job.removed.over(self._streams) if job.removed else None
         self._has_rest = any(local.file.has_rest(tenant) for local in files)
         self._ranks, _ = pack_order_of(self._streams)
         slices = list(self._slices_without(job.without))
@@ -226,7 +231,8 @@ class _BlockMerge:
         """Read the first non-empty slice at or after this position."""
         self.ahead = None
         for at in range(position, len(self._slices)):
-            if found := list(filter(len, self._read(self._slices[at], Columns()))):
+            batches = self._read(self._slices[at], Columns())
+            if found := list(filter(len, map(self._remaining, batches))):
                 self.position, self.ahead = at, concat(found)
                 return
 
@@ -250,6 +256,9 @@ class _BlockMerge:
             written_bytes += batch.total_line_bytes() + batch.total_metadata_bytes()
             writer.append(batch)
         return writer.close()
+
+    def _remaining(self, batch: EntryBatch) -> EntryBatch:
+        return batch.filter(self._removed.live(batch)) if self._removed else batch
 
     def _slices_without(self, without: frozenset[LabelSet]) -> Iterator[FlushSlice]:
         streams = self._streams
@@ -348,6 +357,7 @@ class Flusher:
         *,
         clock: Clock,
         without: frozenset[LabelSet] = frozenset(),
+        removed: Tombstones = NO_TOMBSTONES,
         is_small: bool = False,
         is_urgent: bool = True,
     ) -> FlushOutcome:
@@ -356,6 +366,7 @@ class Flusher:
         Args:
             without: streams to leave out because they are durable elsewhere. At least
                 one stream must remain.
+            removed: entries to leave out, if the files were flushed before.
             is_small: small flushes upload concurrently, but encode one at a time. Many
                 busy threads would keep the GIL from the event loop.
             is_urgent: whether another process must not pause the work for queries.
@@ -373,17 +384,19 @@ class Flusher:
             line_bytes=sum(local.parts[tenant].line_bytes for local in files),
             is_small=is_small,
             is_urgent=is_urgent,
+            removed=removed,
         )
-        path, put = self._folder / f"{new_ulid(now_ns)}.parquet", self._store.put
-        written = (
-            self._write_elsewhere(job, path, put) if self._write_elsewhere else None
-        )
+        path = self._folder / f"{new_ulid(now_ns)}.parquet"
+        put = partial(put_confirmed, self._store)
+        written = None
+        if self._write_elsewhere and not removed:  # its filters cannot be sent
+            written = self._write_elsewhere(job, path, put)
         packs, duplicates, damage = written or self.write_packs(job, path, put)
         ulid = new_ulid(now_ns)
         key = index_key(tenant, now_ns=newest_ns, ulid=ulid, writer=self._instance_id)
         with self._turn_of(job):
             index = encode_index_file(packs, tenant=tenant, writer=self._instance_id)
-        self._store.put(key, index)
+        put(key, index)
         record = FlushRecord(
             ulid=ulid,
             tenant=tenant,

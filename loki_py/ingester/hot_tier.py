@@ -2,17 +2,22 @@
 
 A flush is dropped as a whole, and only after every querier has had time to see its
 index file. That time is measured with the monotonic clock, so that a change of the wall
-clock cannot hide entries.
+clock cannot hide entries. The object store must also have been seen to hold the flush
+since the last trim; see `flush_audit`.
+
 Used on the event loop.
 """
 
 import asyncio
-from collections.abc import Collection, Iterable
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.config.schema import IngesterConfig
-from loki_py.config.units import DAY_NS
+from loki_py.config.units import DAY_NS, MINUTE_NS
+from loki_py.errors import Unavailable
 from loki_py.ingester.blockstore import BlockStore, LocalFile
+from loki_py.ingester.flush_audit import FlushAudit
 from loki_py.ingester.flush_records import FlushRecord
 from loki_py.ingester.generation import IngesterState
 
@@ -32,6 +37,9 @@ HOT_AGE_NS_MAX = DAY_NS
 Without this limit, an idle ingester would keep expired lines forever.
 """
 
+UNSEEN_NS_MAX = MINUTE_NS
+"""`check_all` skips the flushes that were seen more recently."""
+
 
 class HotTier:
     """Drops flushed tenant parts of block files, and deletes files with none left.
@@ -47,6 +55,7 @@ class HotTier:
         config: IngesterConfig,
         clock: Clock,
         *,
+        audit: FlushAudit,
         index_lag_ns: int,
     ) -> None:
         self._state = state
@@ -56,7 +65,7 @@ class HotTier:
         self._index_lag_ns = index_lag_ns
         # When each flush entered the hot tier, on the monotonic clock; keyed by ULID.
         self._seen_ns: dict[str, int] = {}
-        self._replaced: set[str] = set()  # ULIDs of flushes whose packs were replaced
+        self._audit = audit
         self._evicted: set[int] = set()  # generations of the files to evict
         self._deleting = asyncio.Lock()
 
@@ -69,7 +78,7 @@ class HotTier:
 
         Otherwise queries would read both the block files and the merged pack.
         """
-        self._replaced.update(
+        self._audit.replaced.update(
             record.ulid
             for record in self._blocks.records.values()
             if record.tenant == tenant and any(pack in packs for pack in record.packs)
@@ -82,6 +91,7 @@ class HotTier:
     def note_flush(self, record: FlushRecord) -> None:
         """Record the time at which a flush enters the hot tier."""
         self._seen_ns[record.ulid] = self._clock.monotonic_ns()
+        self._audit.note_uploaded(record)
 
     def is_visible(self, flush: str) -> bool:
         """Return whether every querier can see the flush with this ULID."""
@@ -92,6 +102,7 @@ class HotTier:
         """Drop flushes that are replaced, evicted, damaged or too old.
 
         While the hot tier exceeds its limits, the oldest flushes are dropped too.
+        Flushes that are in doubt are checked.
 
         Args:
             bytes_max: overrides the configured size; if given, `chunk_retain_period` is
@@ -102,14 +113,41 @@ class HotTier:
         # If the caller is cancelled, the deleting thread continues under the lock.
         await asyncio.shield(self._trim(bytes_max))
 
-    async def _trim(self, bytes_max: int | None) -> None:
+    async def check_all(self) -> None:
+        """Trim, and check all flushes, because the disk may be given up next.
+
+        Raises: OSError; Unavailable if a lost flush cannot be uploaded again.
+        """
+        await asyncio.shield(self._trim(None, unseen_ns_max=UNSEEN_NS_MAX))
+        if self._audit.lost:
+            raise Unavailable(f"flush failed: {self._audit.problem}")
+
+    async def stop(self) -> None:
+        """Begin no further checks, and wait for the running ones."""
+        self._audit.is_stopping = True
         async with self._deleting:
-            self._drop_due(bytes_max)
+            return
+
+    async def _trim(
+        self, bytes_max: int | None, *, unseen_ns_max: int | None = None
+    ) -> None:
+        audit = self._audit
+        async with self._deleting:
+            due = [*self._due(bytes_max)]
+            if await audit.check([*due, *audit.in_doubt(age_ns_max=unseen_ns_max)]):
+                due = [*self._due(bytes_max)]
+            dropped = [*filter(audit.may_drop, due)]
+            merged = [record for record in dropped if record.ulid in audit.replaced]
+            audit.end_trim()
+            for record in dropped:
+                self._drop(record)
             await self._blocks.delete_unused()
-        self._replaced.intersection_update(self._blocks.records)
+            if merged:
+                await asyncio.to_thread(self._blocks.clear_packs, merged)
         self._evicted.intersection_update(self._blocks.files)
 
-    def _drop_due(self, bytes_max: int | None) -> None:
+    def _due(self, bytes_max: int | None) -> Iterator[FlushRecord]:
+        """Yield the flushes to drop, oldest first."""
         config, records = self._config, self._blocks.records
         now_ns = self._clock.monotonic_ns()
         self._seen_ns = {ulid: self._seen_ns.get(ulid, now_ns) for ulid in records}
@@ -119,6 +157,7 @@ class HotTier:
             bytes_max, retain_ns = config.hot_tier_bytes_max, config.chunk_retain_ns
         size_bytes, count = self.size_bytes(), len(self._blocks.hot_files())
         generations_of = self._blocks.generations_of
+        dropped_parts = Counter[int]()  # by generation
         for record in sorted(
             records.values(), key=lambda each: max(generations_of(each))
         ):
@@ -127,20 +166,21 @@ class HotTier:
             is_due = age_ns >= retain_ns and (is_over or self._is_stale(record))
             is_evicted = not self._evicted.isdisjoint(generations_of(record))
             if age_ns >= self._index_lag_ns and (is_due or is_evicted):
-                for local in self._drop(record):
-                    size_bytes -= local.file.file_bytes
-                    count -= 1
+                yield record
+                for local in self._blocks.flush_of(record).files:
+                    dropped_parts[local.generation] += 1
+                    if dropped_parts[local.generation] == len(local.parts):
+                        size_bytes -= local.file.file_bytes
+                        count -= 1
 
     def _is_stale(self, record: FlushRecord) -> bool:
         return (
-            record.ulid in self._replaced
+            record.ulid in self._audit.replaced
             or self._blocks.has_damage(record)
             or abs(self._clock.now_ns() - record.flushed_ns) > HOT_AGE_NS_MAX
         )
 
-    def _drop(self, record: FlushRecord) -> list[LocalFile]:
-        """Remove a flush from the hot tier; return the files that are now unused."""
-        dropped = self._blocks.drop(record)
-        for part, _ in dropped:
+    def _drop(self, record: FlushRecord) -> None:
+        self._audit.forget(record)
+        for part, _ in self._blocks.drop(record):
             self._state.tables[record.tenant].holders[part.refs] -= 1
-        return [local for _, local in dropped if not local.parts]

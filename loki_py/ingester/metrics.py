@@ -56,6 +56,9 @@ class IngesterMetrics:
         self.flush_failures = counter(
             "chunks_flush_failures_total", "Uploads that failed; they are retried."
         )
+        self.flushes_lost = counter(
+            "flushes_lost_total", "Flushes that the object store was found to lack."
+        )
         self.flush_seconds = _flush_seconds(registry)
         self.wal_bytes_in_use = gauge("wal_bytes_in_use", "Bytes of WAL segments.")
         self.wal_records = gauge("wal_records_logged", "WAL records since the start.")

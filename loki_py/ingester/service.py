@@ -12,11 +12,12 @@ import asyncio
 import secrets
 import shutil
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from loki_py.base.encoding.ulid import created_ns_of
 from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.lanes import Lanes
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import end_task, supervise
 from loki_py.cluster.protocols import (
@@ -29,11 +30,14 @@ from loki_py.cluster.protocols import (
 )
 from loki_py.config.limits import Overrides
 from loki_py.config.schema import IngesterConfig
+from loki_py.deletion.removals import Removals
 from loki_py.ingester.admission import AdmissionRules, OwnershipOf, owns_everything
 from loki_py.ingester.blockstore import BlockStore
 from loki_py.ingester.cutter import Cutter, register
 from loki_py.ingester.damaged_files import DamagedFiles
 from loki_py.ingester.eviction import Eviction
+from loki_py.ingester.flush_audit import FlushAudit
+from loki_py.ingester.flush_checks import FlushChecks
 from loki_py.ingester.flush_scheduler import (
     FlushScheduler,
     OnFlushed,
@@ -77,6 +81,7 @@ class IngesterSettings:
         wal_folder, block_folder, flush_folder: folders that only this ingester uses.
         index_lag_ns: how long queriers may take to notice a flush.
         erase_delay_ns: how long a damaged file stays if it may hold deleted lines.
+        removals: says which entries of a lost flush are not uploaded again.
     """
 
     instance_id: str
@@ -86,6 +91,7 @@ class IngesterSettings:
     flush_folder: Path
     index_lag_ns: int = 0
     erase_delay_ns: int = 0
+    removals: Removals = field(default_factory=Removals)
 
 
 class Ingester:
@@ -143,7 +149,7 @@ class Ingester:
             store, settings.instance_id, settings.flush_folder, write_packs
         )
         self._listeners: list[OnFlushed] = []
-        self._connect_flushes()
+        self._connect_flushes(FlushChecks(store, settings.removals, overrides, clock))
         self.rules = AdmissionRules(
             overrides, config.unordered_window_ns, config.chunk_idle_ns, ownership
         )
@@ -155,12 +161,27 @@ class Ingester:
         self.flush_on_stop = config.flush_on_shutdown
         self._started_ns = self._logged_bytes = 0
 
-    def _connect_flushes(self) -> None:
+    def _connect_flushes(self, checks: FlushChecks) -> None:
         """Construct the components that flush block files and delete them."""
         settings, clock = self._settings, self._clock
         state, blocks, config = self._state, self._blocks, self._config
+        lanes = Lanes("flush")
+        self.audit = FlushAudit(
+            blocks,
+            checks,
+            self._flusher,
+            lanes,
+            clock,
+            self._metrics,
+            self._notify_flushed,
+        )
         self._hot_tier = hot_tier = HotTier(
-            state, blocks, config, clock, index_lag_ns=settings.index_lag_ns
+            state,
+            blocks,
+            config,
+            clock,
+            audit=self.audit,
+            index_lag_ns=settings.index_lag_ns,
         )
         self._flushes = FlushScheduler(
             state,
@@ -168,6 +189,7 @@ class Ingester:
             self._flusher,
             config,
             hot_tier=hot_tier,
+            lanes=lanes,
             clock=clock,
             metrics=self._metrics,
             on_flushed=self._notify_flushed,
@@ -214,7 +236,8 @@ class Ingester:
     @property
     def flush_error(self) -> str:
         """Why a flush failed that has not succeeded since; empty if none did."""
-        return next(reversed(self._flushes.errors.values()), "")
+        errors = self._flushes.errors or self.audit.errors
+        return next(reversed(errors.values()), "")
 
     @property
     def flush_delay_ns(self) -> int:
@@ -328,6 +351,7 @@ class Ingester:
         await self._flushes.stop()
         if self.flush_on_stop:
             await self._flushes.flush_all()
+        await self._hot_tier.stop()
         await self._wal.stop()
 
     async def push(self, group: GroupBatch) -> PushResult:

@@ -16,12 +16,11 @@ from loki_py.base.system.resources import usable_cores
 from loki_py.chunks.pack.schema import REST, SERVICE
 from loki_py.compaction.catalog import Catalog
 from loki_py.compaction.index_jobs import summarize
-from loki_py.compaction.workspace import Superseded, Workspace
+from loki_py.compaction.workspace import Workspace
 from loki_py.lake.selection import table_of
-from loki_py.lake.snapshots import TRIES_MAX, current_state
+from loki_py.lake.snapshots import current_state
 from loki_py.lake.table import TABLE, LakeTable, PackLayout
 from loki_py.storage.abc import ObjectStore
-from loki_py.storage.inventory import keys_of
 
 _PROTOCOL = "packs"
 _MAP = "MAP(VARCHAR, VARCHAR)"
@@ -70,18 +69,13 @@ def live_table(space: Workspace, tenant: str) -> LakeTable:
 
     Raises: Unavailable, UnknownVersion.
     """
-    store = space.store
-    for _ in range(TRIES_MAX):
-        keys = list(keys_of(store, tenant, "index"))
-        files, damaged = summarize(space, keys)
-        if len(files) + len(damaged) == len(keys):
-            catalog = Catalog(damaged=damaged)
-            catalog.add(files)
-            published = current_state(store, tenant)
-            return table_of(
-                store, catalog, published[1].table if published else LakeTable()
-            )
-    raise Superseded("the index keeps changing; try again")
+    index = summarize(space, tenant)
+    catalog = Catalog(damaged=index.damaged)
+    catalog.add(index.files)
+    published = current_state(space.store, tenant)
+    return table_of(
+        space.store, catalog, published[1].table if published else LakeTable()
+    )
 
 
 def connect(

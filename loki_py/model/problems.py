@@ -95,6 +95,12 @@ class Kind(Enum):
         "Check that the object store is up, has room and allows writing. Flushes are "
         "retried, and the ingesters' disks fill meanwhile.",
     )
+    FLUSH_LOST = _Texts(
+        "warning",
+        "The object store has lost a flush",
+        "Find out what removes or drops objects, and run `loki-py verify`. Only "
+        "flushes that an ingester still has are uploaded again.",
+    )
     FLUSH_OVERDUE = _Texts(
         "warning",
         "Flushes are overdue",

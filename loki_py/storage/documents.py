@@ -21,6 +21,7 @@ from loki_py.base.runtime.logs import logger_of
 from loki_py.errors import CorruptData, ObjectNotFound, Unavailable, UnknownVersion
 from loki_py.model.object_keys import ObjectKind, prefix_of
 from loki_py.storage.abc import ObjectStore
+from loki_py.storage.confirmed import put_confirmed
 from loki_py.storage.removal import Reason, remove_object
 
 T = TypeVar("T")
@@ -90,7 +91,9 @@ class Documents(Generic[T]):
     def put(self, prefix: str, document: msgspec.Struct, *, now_ns: int) -> None:
         versions = versions_of(self._store, prefix)
         ulid = new_ulid(now_ns, after=versions[-1] if versions else "")
-        self._store.put(f"{prefix}{ulid}.json", msgspec.json.encode(document))
+        put_confirmed(
+            self._store, f"{prefix}{ulid}.json", msgspec.json.encode(document)
+        )
         for old in versions[: 1 - VERSIONS_RETAINED]:
             remove_object(self._store, old, Reason.REPLACED)
 

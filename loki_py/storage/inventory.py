@@ -17,6 +17,7 @@ from loki_py.errors import CorruptData, ObjectNotFound, Undecodable
 from loki_py.index.files import PackEntry, PackRef
 from loki_py.model.object_keys import ObjectKind, parts_of_key, prefix_of, tenant_of
 from loki_py.storage.abc import ObjectStore
+from loki_py.storage.confirmed import read_listed
 
 READ_BYTES = 8 << 20
 """The size of each read while a pack's checksum is verified."""
@@ -102,12 +103,16 @@ def unindexed_entries(
 
     Raises: Unavailable.
     """
-    entries, problems = [], {}
-    for key in keys_of(store, tenant, "packs"):
+
+    def listing() -> Iterator[str]:
+        return (key for key in keys_of(store, tenant, "packs") if key not in named)
+
+    def read(key: str) -> PackEntry | str:
         try:
-            entries += [] if key in named else [read_entry(store, tenant, key)]
+            return read_entry(store, tenant, key)
         except CorruptData as error:
-            problems[key] = problem_of(key, error)
-        except ObjectNotFound:
-            continue  # deleted since the listing
-    return entries, problems
+            return problem_of(key, error)
+
+    found = read_listed(listing, read)
+    entries = [each for each in found.values() if isinstance(each, PackEntry)]
+    return entries, {key: each for key, each in found.items() if isinstance(each, str)}

@@ -61,7 +61,7 @@ async def test_registered_store_is_used_and_counts_as_remote(tmp_path, monkeypat
     await wired.lifecycle.start()
     await wired.lifecycle.stop()
 
-    assert wired.store.store is bucket
+    assert wired.store.watched.chosen() is bucket
     assert wired.store.location() == "trial://b/logs/"
     assert not (tmp_path / "chunks").exists()
     check_cluster(config, {"ingester"})

@@ -38,6 +38,7 @@ from loki_py.index.files import (
 )
 from loki_py.model.object_keys import day_prefix
 from loki_py.storage.abc import ObjectStore
+from loki_py.storage.confirmed import LISTINGS_MAX, listed_but_missing
 from loki_py.storage.fetch import REQUESTS_MAX
 from loki_py.storage.inventory import keys_of, problem_of, unindexed_entries
 
@@ -52,9 +53,6 @@ AHEAD_NS = DAY_NS
 """A read also fetches the index files of days before its start, going back this long
 plus the time by which entries may be ahead of the clock. The margin is needed because
 earlier releases stored a file under the day of writing, not of its newest entry."""
-
-LISTINGS_MAX = 3
-"""Listing attempts per refresh, in case a compactor changes the index concurrently."""
 
 FILE_BYTES = 2_048
 """The estimated fixed memory per index file, for its keys and its pack reference."""
@@ -145,10 +143,15 @@ class TenantIndex:
                 pa.default_memory_pool().release_unused()
             self._waiting_chunks = 0
 
-    def replaced_by(self, keys: Iterable[str]) -> set[str]:
-        """Return the files that the given files replace; unread keys are ignored."""
+    def replaced_by(self, keys: Iterable[str], listed: set[str]) -> set[str]:
+        """Return the files that the given files replace; unread keys are ignored.
+
+        A merge replaces nothing while one of its other files is not `listed`, because
+        then only its sources have all entries.
+        """
         known = filter(None, map(self.files.get, keys))
-        return {old for links in known for old in links.replaces}
+        whole = (links for links in known if listed >= set(links.siblings))
+        return {old for links in whole for old in links.replaces}
 
     def drop(self, *, gone: Collection[str], replaced: Collection[str]) -> None:
         """Stop using files that were deleted or replaced."""
@@ -228,7 +231,7 @@ class StoreIndex:
     async def get(self, tenant: str, start_ns: int = _FIRST_NS) -> TenantIndex:
         """Return the tenant's index, refreshed if a read from `start_ns` needs it.
 
-        Raises: Unavailable if the index cannot be listed.
+        Raises: Unavailable if the index cannot be read completely.
         """
         # Cache the index before listing it: a file that is flushed from now on is
         # either in the listing or arrives through `index_added`.
@@ -263,31 +266,36 @@ class StoreIndex:
     async def _refresh(self, tenant: str, index: TenantIndex, first_day: int) -> None:
         """Bring the table up to date with the index files from `first_day` on.
 
-        Chunks are dropped only at the end, so reads meanwhile miss nothing.
+        Chunks are dropped only at the end, so reads meanwhile miss nothing. Neither do
+        reads after a refresh that failed.
         """
         first_key = _first_key(tenant, first_day)
         known = {key for key in index.files.copy() if key >= first_key}
+        lacked: set[str] = set()
         for _ in range(LISTINGS_MAX):
             all_keys = await self._call(
                 lambda: set(keys_of(self._store, tenant, "index"))
             )
             listed = {key for key in all_keys if key >= first_key}
             known |= listed
-            replaced = index.replaced_by(listed)
+            replaced = index.replaced_by(listed, all_keys)
             # A replaced file is read once too, since it may itself replace other files.
             wanted = sorted(
                 listed - index.table.keys - (replaced & index.files.copy().keys())
             )
-            errors = await self._load(index, wanted, replaced)
+            errors = await self._load(index, wanted, replaced, all_keys)
             # A listing is not atomic. It may show the last file of a merge without the
-            # earlier files, or a file that has been deleted since.
+            # earlier files, or a file that has been deleted since. So list again,
+            # unless that has not helped.
             new = filter(None, map(index.files.get, wanted))
-            is_whole = all_keys.issuperset(
-                key for links in new for key in links.siblings
-            )
-            if is_whole and ObjectNotFound not in map(type, errors.values()):
+            unlisted = {key for links in new for key in links.siblings} - all_keys
+            absent = {k for k, e in errors.items() if isinstance(e, ObjectNotFound)}
+            if lacked >= unlisted | absent:
                 break
-        replaced = index.replaced_by(listed)
+            lacked |= unlisted | absent
+        replaced = index.replaced_by(listed, all_keys)
+        if needed := absent - replaced:
+            raise listed_but_missing(min(needed))
         index.drop(gone=known - listed, replaced=replaced)
         unreadable = {
             key: error
@@ -302,7 +310,11 @@ class StoreIndex:
             index.missing = await self._repair(tenant, index, unreadable)
 
     async def _load(
-        self, index: TenantIndex, keys: Sequence[str], replaced: set[str]
+        self,
+        index: TenantIndex,
+        keys: Sequence[str],
+        replaced: set[str],
+        listed: set[str],
     ) -> dict[str, LokiError]:
         """Add index files in descending key order; return the errors by key.
 
@@ -310,6 +322,7 @@ class StoreIndex:
 
         Args:
             replaced: the files that are known to be replaced; updated in place.
+            listed: all index files of the tenant.
         """
         errors: dict[str, LokiError] = {}
         requests = (self._call(partial(self._store.get, key)) for key in keys[::-1])
@@ -322,7 +335,7 @@ class StoreIndex:
                 except (CorruptData, ObjectNotFound) as error:
                     errors[key] = error
                 else:
-                    replaced |= index.replaced_by([key])
+                    replaced |= index.replaced_by([key], listed)
                 window += islice(requests, 1)
         finally:
             for request in window:
