@@ -21,7 +21,7 @@ from simulation.history import History, parse_history
 from simulation.runs import Options, constant_of, prepare, run
 from simulation.shrinking import shrink
 from simulation.steps import KINDS, check_step, usage_of
-from simulation.traffic import measure, quiet_history
+from simulation.traffic import measure, measure_idle_hour, quiet_history
 
 from loki_py.config.loader import parse_config
 from loki_py.errors import ConfigInvalid
@@ -48,6 +48,11 @@ def main() -> int:
     if options.traffic:
         counting = Options(finishes=False, first=measure, real_s_max=3_600)
         sys.exit(run(quiet_history(options.traffic), counting).failure or 0)
+    if options.idle:
+        members, tenants = options.idle
+        hour = partial(measure_idle_hour, tenants)
+        counting = Options(finishes=False, first=hour, real_s_max=3_600)
+        sys.exit(run(quiet_history(members), counting).failure or 0)
     if options.defect:
         inject(options.defect)
     summary = _simulate(_histories(options.seeds, files), options)
@@ -120,6 +125,8 @@ def _parser() -> argparse.ArgumentParser:
     add("--steps", action="store_true", help="list the steps and their arguments")
     members, text = partial(_number_of, 3), "count the calls of so many healthy members"
     add("--traffic", type=members, metavar="N", help=text)
+    names, text = ("MEMBERS", "TENANTS"), "count an idle hour's requests to the bucket"
+    add("--idle", type=partial(_number_of, 1), nargs=2, metavar=names, help=text)
     for name, default, least, meaning in (
         ("--seconds", math.inf, 1, "begin no further history after this time"),
         ("--failures", 1, 1, "stop after so many failures"),

@@ -66,5 +66,8 @@ EXPECTED = {
     "partial response compared",
     "etcd restored",
     "bucket: write applied late",
+    "bucket: write lost",
+    "bucket: listing cut",
+    "bucket: listed file missing",
     "nodes: host without power",
 }

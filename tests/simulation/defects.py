@@ -15,6 +15,7 @@ from loki_py.ingester.repair import Repairer
 from loki_py.ingester.selection import HeadFragment
 from loki_py.ingester.wal.segment_file import segment_numbers, segment_path
 from loki_py.scan.scopes import END_NS
+from loki_py.storage.listings import Position
 
 _open_block_file = BlockFile.__init__
 _key_of_head = HeadFragment.cache_key.fget
@@ -67,6 +68,12 @@ def _longest_only(digests, _arrivals, numbers):
         each.take(each.count == [most[place] for place in own])
         for each, own in zip(digests, places, strict=True)
     ]
+
+
+def _pages_with_tokens(request, _what):
+    yield (page := request(Position()))
+    while page.token:
+        yield (page := request(Position(page.token)))
 
 
 DEFECTS: dict[str, dict[str, object]] = {
@@ -138,6 +145,13 @@ DEFECTS: dict[str, dict[str, object]] = {
     },
     # A lost pack undoes the merge that wrote it, but not later ones that have kept it.
     "undo-one-merge": {"compaction.cleaning.Cleaner._bring_back_sources": _undo_alone},
+    # A flush counts as stored once its uploads were acknowledged.
+    "believed-flush": {
+        "ingester.flusher.put_confirmed": lambda store, *what: store.put(*what),
+        "ingester.flush_checks.FlushChecks.absent": lambda *_: set(),
+    },
+    # A listing ends with the first page that has no token.
+    "believed-listing": {"storage.listings.whole_listing": _pages_with_tokens},
 }
 """For each defect: the attributes of `loki_py` to patch, and their replacements."""
 

@@ -269,6 +269,20 @@ def bucket_trouble(world, _rng, *, state, seconds):
     _bad_weather(world, "bucket", WEATHER[state], seconds)
 
 
+LIES = {
+    "forgetting": Weather(forgotten=1),
+    "forgetful": Weather(forgotten=0.3),
+    "cutting": Weather(cut=0.5),
+    "denying": Weather(denied=0.8),
+}
+
+
+@step(1.5, fits=with_bucket, state=tuple(LIES), seconds=SECONDS)
+def bucket_lies(world, _rng, *, state, seconds):
+    """The bucket loses acknowledged writes, cuts listings, or denies listed files."""
+    _bad_weather(world, "bucket", LIES[state], seconds)
+
+
 @step(1.5, fits=in_cluster, state=(*WEATHER, "refusing", "full"), seconds=SECONDS)
 def etcd_trouble(world, _rng, *, state, seconds):
     """Lose or delay etcd's messages, or make etcd refuse all calls or all writes."""

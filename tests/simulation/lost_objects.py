@@ -3,18 +3,26 @@
 Backup, restore and repair follow the documented procedures.
 """
 
+from pathlib import Path
+
 from simulation.buckets import BucketReader
 from simulation.deletions import cancel_request
 from simulation.model import Absence, DeleteRequest, Retention, SizeLimit
+from simulation.operations import all_of, check_query
 from simulation.platform.scheduler import SCHEDULER
 from simulation.recovery import heal, recover, run_compactors, wait_for_index
-from simulation.steps import TENANTS, NotPossible, Violation, step
+from simulation.steps import NODES, TENANTS, NotPossible, Violation, step, with_bucket
 from simulation.world import World
 
 from loki_py.compaction.catalog import written_ns_of
+from loki_py.ingester.flush_records import FlushRecord, decode_record
+from loki_py.ingester.hot_tier import UNSEEN_NS_MAX
 
 DELAY_ROUNDS_MAX = 5
 MARGIN_NS = 10 * 10**9
+
+HOT_BYTES_MIN = 10**6
+"""With a smaller hot tier, a single process may drop a flush at once."""
 
 FOREIGN_KEYS = (
     "notes.txt",
@@ -129,6 +137,64 @@ def lose_merged_pack(world, rng, *, tenant):
         raise Violation(f"a lost pack is not replaced by its sources: {lost}")
     wait_for_index(world)
     recover(world, rng)
+
+
+@step(
+    0.5,
+    share=0.3,
+    fits=with_bucket,
+    is_exclusive=True,
+    node=NODES,
+    what=("packs", "index", "all"),
+    then=("flush", "kill", "power"),
+)
+def lose_flush(world, rng, *, node, what, then):
+    """Delete the objects of a flush that is still hot; it must be uploaded again."""
+    hot_bytes = world.config.ingester.hot_tier_bytes_max
+    if not world.setup.is_cluster and hot_bytes < HOT_BYTES_MIN:
+        raise NotPossible
+    recover(world, rng)
+    chosen, before = world.serving(node, "ingester"), set(world.objects.list(""))
+    world.request(chosen, "POST", "/flush")
+    folder = Path(world.config_of(chosen).block_directory)
+    records = [decode_record(p.read_bytes()) for p in sorted(folder.glob("*.flushed"))]
+    if _is_compacting(world):
+        raise NotPossible
+    new = [r for r in records if before.isdisjoint(r.keys) and _may_lose(world, r)]
+    if not new:
+        raise NotPossible
+    record = rng.choice(new)
+    model = world.tenants[record.tenant]
+    lost = model.entries_of(world.reader.contents(record.tenant).rows(record.packs))
+    world.disturb()
+    world.note_old_files()
+    for key in record.keys:
+        if what in {"all", key.split("/")[1]}:
+            world.objects.delete(key)
+    # Other members cannot know of the loss while this one is down.
+    model.add(absence := Absence(lost, since_s=SCHEDULER.now_s))
+    if then != "flush":
+        with chosen.reserved():
+            chosen.end(then)
+    heal(world)
+    SCHEDULER.sleep(UNSEEN_NS_MAX / 1e9)
+    check_query(world, world.serving(chosen.number, "querier"), model, all_of(world))
+    world.request(chosen, "POST", "/flush")
+    wait_for_index(world)
+    model.forget(absence, has_destroyed=False)
+    recover(world, rng)
+
+
+def _may_lose(world: World, record: FlushRecord) -> bool:
+    """Whether no merge has the flush, and no rule keeps lines from coming back."""
+    model = world.tenants.get(record.tenant)
+    if (
+        not (model and record.packs)
+        or model.active(Retention)
+        or model.active(SizeLimit)
+    ):
+        return False
+    return record.index_key in world.reader.contents(record.tenant).live_index()
 
 
 def _is_compacting(world: World) -> bool:

@@ -26,6 +26,7 @@ LASTING = {
     "compaction_fails",
     "clocks_differ",
     "worker_ended",
+    "flush_lost",
 }
 """Problems that outlast their fault, until an operator acts or a round succeeds."""
 

@@ -75,6 +75,7 @@ EVENTS = {
     "shard shrinks": "shard shrinks",
     "packs merged": "packs merged",
     "merges are left for the next round": "merges postponed",
+    "lost flush uploaded again": "lost flush uploaded again",
     "merge undone": "merge undone",
     "object store refused": "store refused",
     "ingester runs, but cannot be called": "unreachable ingester reported",

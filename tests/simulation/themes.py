@@ -53,7 +53,7 @@ THEMES = {
         kinds=(
             "flush", "compact", "lose_index_file", "lose_merged_pack",
             "put_foreign_object", "empty_overrides", "jump_clock", "limit_size",
-            "restart_all", "crash",
+            "restart_all", "crash", "lose_flush", "bucket_lies",
         ),
         eager_share=0.5,
         thresholds=KEPT_PACKS,
@@ -71,6 +71,7 @@ THEMES = {
         kinds=(
             "flush", "compact", "delete", "cancel", "set_retention",
             "back_up_objects", "restore_objects", "lose_merged_pack", "refresh",
+            "lose_flush",
         ),
         eager_share=0.5,
         settings={"compactor.delete_request_cancel_period": ("1s", "10s")},
@@ -99,7 +100,7 @@ THEMES = {
         nodes=(1, 2, 3, 3, 4),
         kinds=(
             "crash", "partition", "network_trouble", "bucket_trouble", "etcd_trouble",
-            "pause", "watch",
+            "pause", "watch", "bucket_lies",
         ),
         eager_share=0.35,
     ),

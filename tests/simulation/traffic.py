@@ -1,5 +1,6 @@
 """Count the calls of a healthy cluster of any size, and its traffic with etcd.
 
+Also count the requests of an idle store to its bucket.
 docs/operate/scaling.md compares these counts with its model.
 """
 
@@ -21,6 +22,11 @@ STREAMS = 12
 PUSHES_PER_MEMBER, QUERIES = 30, 30
 TENANTS_PER_MEMBER = 10
 
+HOUR_S = 3_600
+TENANTS_PER_RULE = 10
+RULES = b"{name: idle, interval: 10000d, rules: [{record: 'a:b', expr: vector(1)}]}"
+"""It is not evaluated, because the queries of rules are work."""
+
 
 class _AnySize(Setup):
     def __post_init__(self) -> None:
@@ -32,7 +38,9 @@ class _AnySize(Setup):
 
 
 def quiet_history(members: int) -> History:
-    return History(_AnySize(seed=0, nodes=members, factor=3), [])
+    settings = {"limits_config.retention_period": "0s"}
+    setup = _AnySize(seed=0, nodes=members, factor=min(members, 3), settings=settings)
+    return History(setup, [])
 
 
 def measure(world: World) -> None:
@@ -51,6 +59,38 @@ def measure(world: World) -> None:
     _phase(world, "queries", QUERIES, lambda n: _query(world, tenants[n]))
 
 
+def measure_idle_hour(tenants_count: int, world: World) -> None:
+    """Print the requests to the bucket in an hour without pushes and queries."""
+    for number in range(tenants_count):
+        _push(world, tenant := f"tenant-{number}", 0)
+        if number % TENANTS_PER_RULE == 0:
+            path = "/loki/api/v1/rules/idle"
+            assert world.request(world.nodes[0], "POST", path, tenant, body=RULES).is_ok
+    for node in world.nodes:
+        world.request(node, "POST", "/flush")
+    for _ in range(2):  # merges begin, and end
+        world.skip(25)
+        SCHEDULER.sleep(SECONDS * 4)
+        for node in world.nodes:
+            world.request(node, "POST", "/compactor/run")
+    SCHEDULER.sleep(HOUR_S / 3)
+    before = Counter(world.reached)
+    SCHEDULER.sleep(HOUR_S)
+    record = {
+        "measured": "idle_hour",
+        "members": len(world.nodes),
+        "tenants": tenants_count,
+        "bucket_requests": _counted(world.reached - before, "request to the bucket: "),
+    }
+    sys.stdout.write(json.dumps(record) + "\n")
+    sys.stdout.flush()
+
+
+def _counted(events: Counter[str], prefix: str) -> dict[str, int]:
+    own = sorted(what for what in events if what.startswith(prefix))
+    return {what.removeprefix(prefix): events[what] for what in own}
+
+
 def _phase(world: World, name: str, count: int, send: Callable[[int], None]) -> None:
     calls, traffic = Counter(world.reached), Counter(world.etcd.traffic)
     for number in range(count):
@@ -63,11 +103,7 @@ def _phase(world: World, name: str, count: int, send: Callable[[int], None]) -> 
         "members": len(world.nodes),
         "seconds": SECONDS,
         "requests": count,
-        "calls": {
-            what.removeprefix("call: "): n
-            for what, n in sorted((world.reached - calls).items())
-            if what.startswith("call: ")
-        },
+        "calls": _counted(world.reached - calls, "call: "),
         "etcd_per_member_s": {
             what: round(n / member_s, 2)
             for what, n in sorted((world.etcd.traffic - traffic).items())

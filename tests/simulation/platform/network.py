@@ -32,13 +32,22 @@ class Broken(Exception):
 class Weather:
     """A link's fault rates: the fractions of messages lost, delayed or repeated.
 
-    A delayed message takes up to `delay_s`.
+    A delayed message takes up to `delay_s`. The other rates apply only to the bucket.
+
+    Attributes:
+        forgotten: writes of packs, index files and delete requests that get a receipt,
+            but are not stored.
+        cut: pages of listings that end early, and have no token.
+        denied: reads of index files that it lists, but calls missing.
     """
 
     lost: float = 0
     delayed: float = 0
     delay_s: float = 0
     repeated: float = 0
+    forgotten: float = 0
+    cut: float = 0
+    denied: float = 0
 
 
 @dataclass(eq=False)

@@ -6,7 +6,6 @@ simulated network.
 
 import asyncio
 import contextlib
-import itertools
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from dataclasses import dataclass, field
@@ -22,6 +21,8 @@ from simulation.platform.scheduler import SCHEDULER, Process
 from loki_py.base.runtime.clock import SystemClock
 from loki_py.errors import LokiError, Unavailable
 from loki_py.ring.kv.abc import KvUnavailable
+from loki_py.storage import listings
+from loki_py.storage.listings import Page, Position
 from loki_py.storage.ranges import RangeInput
 
 ETCD = "etcd:2379"
@@ -173,13 +174,18 @@ class BucketClient:
 
     def put(self, key: str, source: bytes | Path) -> None:
         data = source.read_bytes() if isinstance(source, Path) else bytes(source)
-        self._call("put", partial(self.objects.put, key, data))
+        is_data = any(f"/{kind}/" in key for kind in ("packs", "index", "deletes"))
+        is_lost = is_data and self._suffers("forgotten", "write lost")
+        objects = MemoryStore() if is_lost else self.objects
+        self._call("put", partial(objects.put, key, data))
 
     def delete(self, key: str) -> None:
         self._call("delete", partial(self.objects.delete, key))
 
     def get(self, key: str) -> bytes:
-        return self._call("get", partial(self.objects.get, key))
+        is_denied = "/index/" in key and self._suffers("denied", "listed file missing")
+        objects = MemoryStore() if is_denied else self.objects
+        return self._call("get", partial(objects.get, key))
 
     def size(self, key: str) -> int:
         return len(self.get(key))
@@ -193,23 +199,37 @@ class BucketClient:
         return RangeInput(fetch, size=len(data), held=(start, data[start:]))
 
     def list(self, prefix: str) -> Iterator[str]:
-        def page_after(last: str) -> list[str]:
-            keys = (key for key in self.objects.list(prefix) if key > last)
-            return [*itertools.islice(keys, PAGE_KEYS)]
+        def page_at(position: Position) -> Page[None]:
+            keys = [key for key in self.objects.list(prefix) if key > max(position)]
+            if keys and self._suffers("cut", "listing cut"):
+                count = SCHEDULER.rng.randrange(min(len(keys), PAGE_KEYS))
+                return Page(
+                    dict.fromkeys(keys[:count]), [], is_truncated=True, token=""
+                )
+            token = keys[PAGE_KEYS - 1] if len(keys) > PAGE_KEYS else ""
+            return Page(dict.fromkeys(keys[:PAGE_KEYS]), [], bool(token), token)
 
-        page = [""] * PAGE_KEYS
-        while len(page) == PAGE_KEYS:
-            page = self._call("list", partial(page_after, page[-1]))
-            yield from page
+        def request(position: Position) -> Page[None]:
+            return self._call("list", partial(page_at, position))
+
+        for page in listings.whole_listing(request, "bucket"):
+            yield from page.objects
 
     def folders(self, prefix: str) -> Iterator[str]:
         yield from self._call("list", lambda: [*self.objects.folders(prefix)])
+
+    def _suffers(self, rate: str, what: str) -> bool:
+        share = getattr(self.network.weather.get("bucket"), rate, 0)
+        if is_hit := bool(share) and SCHEDULER.rng.random() < share:
+            self.network.reached(f"bucket: {what}")
+        return is_hit
 
     def _call(self, verb: str, action: Callable[[], object]):
         process = SCHEDULER.current.process
         is_write = verb in {"put", "delete"}
         if self._gives_up and self.is_unresponsive:
             raise Unavailable("bucket: not tried, because the process stops")
+        self.network.reached(f"request to the bucket: {verb}")
         if is_write:
             process.on_io(verb)
         try:
