@@ -27,6 +27,7 @@ class IngesterRig:
         self.store = MemoryStore()
         self.clock = ManualClock()
         self.config = with_changes(Config().ingester, **changes)
+        self.overrides = StaticOverrides(Limits())
         self.disk = None
         self.settings = {}
         self.flushed = []
@@ -43,7 +44,7 @@ class IngesterRig:
                 **self.settings,
             ),
             store=self.store,
-            overrides=StaticOverrides(Limits()),
+            overrides=self.overrides,
             clock=self.clock,
             metrics=IngesterMetrics(CollectorRegistry()),
             disk=self.disk,

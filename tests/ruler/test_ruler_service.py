@@ -26,7 +26,7 @@ from loki_py.ruler.group_run import GroupRun
 from loki_py.ruler.group_task import last_due_ns, offset_ns_of
 from loki_py.ruler.groups import Rule, RuleGroup
 from loki_py.ruler.metrics import GroupMetrics
-from loki_py.ruler.service import IDLE_POLLS, Ruler
+from loki_py.ruler.service import IDLE_POLLS, Peers, Ruler
 from loki_py.ruler.store import RuleStore
 
 MS = 1_000_000
@@ -171,6 +171,58 @@ async def test_tenant_with_rules_is_checked_in_each_poll(rulers, world, monkeypa
     )
     await until(lambda: counted["empty"] == 2)
     assert counted["t"] >= IDLE_POLLS - 1
+
+
+async def test_rules_start_while_later_tenants_are_listed_concurrently(
+    rulers, world, monkeypatch
+):
+    monkeypatch.setattr(services, "TENANTS_AT_ONCE", 4)
+    rulers.put(RECORD)
+    for tenant in ("u1", "u2", "u3", "z1", "z2"):
+        rulers.objects.put(f"{tenant}/x", b"")
+    listed, waiting, release = rulers.objects.list, set(), threading.Event()
+
+    def slow(prefix):
+        if prefix.startswith("z"):
+            waiting.add(prefix)
+            release.wait(30)
+        return listed(prefix)
+
+    monkeypatch.setattr(rulers.objects, "list", slow)
+    await rulers.start(world)
+
+    await until(lambda: world.samples and len(waiting) == 2)
+    release.set()
+    assert waiting == {"z1/rules/", "z2/rules/"}
+
+
+async def test_one_ruler_polls_for_all_unless_they_cannot_hear_it(
+    rulers, world, monkeypatch
+):
+    """The first ruler has every turn, and the second every group."""
+    rulers.put(RECORD)
+    polling = await rulers.start(world, owns=lambda place: not place[0])
+    other = await rulers.start(world, owns=lambda place: bool(place[0]))
+    can_hear, listings = True, []
+
+    async def notify(tenant):
+        for ruler in (polling, other):
+            ruler.changed(tenant)
+
+    polling.peers = other.peers = Peers(notify, lambda: can_hear)
+    await until(lambda: other.runs("t") and polling._polls > 1)
+    groups = other._groups.groups
+    monkeypatch.setattr(
+        other._groups, "groups", lambda name: listings.append(name) or groups(name)
+    )
+
+    rulers.put(RECORD, name="unannounced")
+    await until(lambda: len(other.runs("t")) == 2 and polling._polls > 20)
+    assert listings == ["t"]
+
+    can_hear = False
+    rulers.put(RECORD, name="without etcd")
+    await until(lambda: len(other.runs("t")) == 3)
 
 
 async def test_failed_read_is_retried_before_the_next_poll(rulers, world, monkeypatch):

@@ -74,12 +74,8 @@ def is_deleted(rig, key):
     return key not in rig.direct.list("u/")
 
 
-def storage_of(kind, server, bucket, port):
-    if kind == "s3":
-        settings = server.settings(bucket)
-        settings["common.storage.s3.endpoint"] = f"http://127.0.0.1:{port}"
-    else:
-        settings = server.settings(bucket, port=port)
+def storage_of(server, bucket, port):
+    settings = server.settings(bucket, port=port)
     assignments = [f"{key}={value}" for key, value in settings.items()]
     return parse_config("", assignments=assignments).common.storage
 
@@ -96,10 +92,10 @@ def bucket(request, tmp_path_factory):
     new = {"s3": MinioServer, "gcs": GcsServer, "azure": lambda _: AzuriteServer()}
     with new[kind](folder) as server, Gateway(server.port) as gateway:
         name = server.new_bucket()
-        direct = started(storage_of(kind, server, name, server.port))
+        direct = started(storage_of(server, name, server.port))
         for key in KEYS:
             direct.put(key, DATA)
-        yield kind, gateway, direct, storage_of(kind, server, name, gateway.port)
+        yield kind, gateway, direct, storage_of(server, name, gateway.port)
         direct.close()
 
 

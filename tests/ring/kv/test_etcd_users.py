@@ -1,10 +1,16 @@
-"""Authentication against a real etcd whose users change while a client is connected."""
+"""Connections to a real etcd: users that change, a restore, TLS and proxies."""
+
+import asyncio
+from contextlib import suppress
 
 import pytest
 from aetcd import rpc
+from fakes.certificates import Authority
 from fakes.etcd_server import EtcdServer
 
+from loki_py.config.certificates import read_client_files
 from loki_py.config.ring_schema import EtcdConfig
+from loki_py.ring.kv.abc import KvUnavailable
 from loki_py.ring.kv.etcd import EtcdKv
 
 pytestmark = pytest.mark.slow
@@ -41,6 +47,14 @@ def etcd(tmp_path):
     server.stop()
 
 
+async def first_listing(kv):
+    async with asyncio.timeout(60):
+        while True:
+            with suppress(KvUnavailable):
+                return await kv.read("/")
+            await asyncio.sleep(0.1)
+
+
 async def test_client_keeps_working_when_etcd_users_change(etcd):
     """Calls succeed before and after enabling authentication and adding a user."""
     root = Root(etcd.endpoint)
@@ -57,6 +71,57 @@ async def test_client_keeps_working_when_etcd_users_change(etcd):
     assert (await kv.read("/")).entries["/a"].value == b"changed"
     await kv.close()
     await root.close()
+
+
+async def test_client_logs_in_again_after_a_restore_from_before_its_token(
+    tmp_path, request
+):
+    """etcd's simple tokens name a position in its log, for which a call waits."""
+    etcd = EtcdServer(tmp_path, "--bcrypt-cost=4")
+    etcd.start()
+    request.addfinalizer(etcd.stop)
+    root = Root(etcd.endpoint)
+    await root.auth_call("UserAdd", name="root", password="r")
+    await root.auth_call("UserGrantRole", user="root", role="root")
+    await root.auth_call("AuthEnable")
+    await root.close()
+    snapshot = etcd.snapshot()
+    login = {"username": "root", "password": "r", "call_ns_max": 3 * 10**9}
+    kv = EtcdKv(EtcdConfig(endpoints=(etcd.endpoint,), **login))
+    for _ in range(50):
+        await kv.write({"/a": b"later"})
+    await kv.close()
+    await kv.read("/")
+
+    etcd.restore(snapshot)
+
+    assert (await first_listing(kv)).entries == {}
+    await kv.close()
+
+
+async def test_authority_of_the_system_is_trusted_beside_those_of_grpc(
+    tmp_path, request, monkeypatch
+):
+    authority = Authority(tmp_path)
+    certificate, key = authority.issue("etcd")
+    etcd = EtcdServer(
+        tmp_path, f"--cert-file={certificate}", f"--key-file={key}", scheme="https"
+    )
+    etcd.start()
+    request.addfinalizer(etcd.stop)
+    monkeypatch.delenv("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH", raising=False)
+    monkeypatch.setenv("SSL_CERT_FILE", str(authority.file))
+    monkeypatch.setenv("SSL_CERT_DIR", str(tmp_path))
+    config = EtcdConfig(
+        endpoints=(etcd.endpoint,), tls_enabled=True, tls_server_name="localhost"
+    )
+    kv = EtcdKv(config)
+
+    found = await first_listing(kv)
+
+    assert found.revision > 0
+    assert read_client_files(config, ())[0].count(b"BEGIN CERTIFICATE") > 50
+    await kv.close()
 
 
 async def test_http_proxy_variables_are_ignored_for_etcd(etcd, monkeypatch):
