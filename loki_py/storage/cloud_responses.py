@@ -61,6 +61,7 @@ class CloudError(Unavailable):
         # Only Azure answers a deletion with a batch, of which obstore drops the codes.
         is_of_batch = "(code: " in text
         may_lack_code = is_head or is_of_batch or "token request" in text
+        may_lack_code |= status == HTTPStatus.REQUESTED_RANGE_NOT_SATISFIABLE
         if self.code:
             response = _RESPONSE.search(text)
             text = f"{status} {self.code}: {response[1] if response else ''}"

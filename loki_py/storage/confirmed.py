@@ -3,6 +3,7 @@
 A store may acknowledge a write and lose it, or list an object that it cannot return.
 """
 
+import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
@@ -15,6 +16,9 @@ T = TypeVar("T")
 
 LISTINGS_MAX = 10
 """How often objects are listed, if others keep replacing them while they are read."""
+
+PAUSES_S = 0.2, 1.0
+"""The pauses before a new object is looked up again; a store's replicas may lag."""
 
 
 def has_object(store: ObjectStore, key: str) -> bool:
@@ -31,10 +35,12 @@ def put_confirmed(store: ObjectStore, key: str, source: bytes | Path) -> None:
     store.put(key, source)
     size_bytes = len(source) if isinstance(source, bytes) else source.stat().st_size
     problem = "does not have it"
-    with suppress(ObjectNotFound):
-        if (stored_bytes := store.size(key)) == size_bytes:
-            return
-        problem = f"has {stored_bytes} of its {size_bytes} bytes"
+    for pause_s in (*PAUSES_S, 0):
+        with suppress(ObjectNotFound):
+            if (stored_bytes := store.size(key)) == size_bytes:
+                return
+            problem = f"has {stored_bytes} of its {size_bytes} bytes"
+        time.sleep(pause_s)
     raise Unavailable(f"the object store acknowledged {key}, but {problem}")
 
 
