@@ -42,7 +42,11 @@ if TYPE_CHECKING:
 
 
 def verify_all(
-    config: Config, tenants: Collection[str], on_pack: Callable[[str, int, int], None]
+    config: Config,
+    tenants: Collection[str],
+    on_pack: Callable[[str, int, int], None],
+    *,
+    has_disk: bool = True,
 ) -> Iterator[Finding]:
     """Yield the problems found in the stored data of `tenants`.
 
@@ -50,12 +54,13 @@ def verify_all(
 
     Args:
         on_pack: a progress callback; gets the tenant, and its checked and total bytes.
+        has_disk: whether the local block files were flushed to this store.
 
     Raises: ConfigInvalid if the store or a tenant does not exist; Unavailable.
     """
     with _store_to_read(config) as wired:
         store = wired.store
-        flushes = hot_flushes(Path(config.block_directory))
+        flushes = hot_flushes(Path(config.block_directory)) if has_disk else {}
         chosen = _chosen(store, tenants, flushes)
         # With a forgotten prefix, its first folder looks like an empty tenant.
         if config.common.storage.remote and not any(

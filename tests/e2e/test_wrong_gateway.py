@@ -87,10 +87,12 @@ def test_flushes_and_queries_fail_until_the_bucket_answers_itself(server, gatewa
 
 
 def test_verify_and_the_status_name_a_lost_flush_that_is_uploaded_again(server, minio):
-    def verify():
+    def verify(*more):
         options = [f"--set={key}={value}" for key, value in server.settings.items()]
-        command = [PROGRAM, "verify", "--data-dir", server.data, *options]
-        return subprocess.run(command, capture_output=True, text=True)
+        command = [PROGRAM, "verify", *options, *more]
+        return subprocess.run(
+            command, capture_output=True, text=True, cwd=server.directory
+        )
 
     client, bucket = minio.client(), server.settings["common.storage.s3.bucketnames"]
     server.start()
@@ -101,6 +103,7 @@ def test_verify_and_the_status_name_a_lost_flush_that_is_uploaded_again(server, 
     client.close()
     found = verify()
     assert (found.returncode, "still has its lines" in found.stdout) == (1, True)
+    assert "has no tenant" in verify("--bucket", f"s3://{bucket}").stderr
 
     with Api(server.port) as api:
         assert lines_of(api) == ["paid"]

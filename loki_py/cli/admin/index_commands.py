@@ -69,8 +69,10 @@ def verify(
             )
 
     settings = settings_of(config, data_dir, assignments, bucket, expand_env=expand_env)
+    # With only a bucket's URL, the default directory may be that of another store.
+    has_disk = bool(data_dir or config or not bucket)
     count = 0
-    for each in verify_all(settings, tenants or (), show_progress):
+    for each in verify_all(settings, tenants or (), show_progress, has_disk=has_disk):
         count += 1
         print(f"{shown(each.problem)}\n  repair: {each.repair}")
     print(
