@@ -116,11 +116,12 @@ class HotTier:
     async def check_all(self) -> None:
         """Trim, and check all flushes, because the disk may be given up next.
 
-        Raises: OSError; Unavailable if a lost flush cannot be uploaded again.
+        Raises: OSError; Unavailable if a flush is lost or in doubt, and stays so.
         """
         await asyncio.shield(self._trim(None, unseen_ns_max=UNSEEN_NS_MAX))
-        if self._audit.lost:
-            raise Unavailable(f"flush failed: {self._audit.problem}")
+        audit = self._audit
+        if audit.errors and not all(map(audit.may_drop, audit.in_doubt())):
+            raise Unavailable(f"flush failed: {min(audit.errors.values())}")
 
     async def stop(self) -> None:
         """Begin no further checks, and wait for the running ones."""

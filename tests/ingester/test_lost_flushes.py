@@ -130,8 +130,9 @@ async def test_last_copy_stays_until_the_store_is_seen_to_hold_it(rig, world):
 
         rig.store.is_down, rig.store.loses = False, "/"
         assert not await ingester.shrink_hot_tier(0)
-        with pytest.raises(Unavailable, match="not uploaded again"):
+        with pytest.raises(Unavailable, match="cannot be confirmed"):
             await ingester.flush()
+        assert "not uploaded again" in ingester.audit.problem
 
         rig.store.loses = None
         assert await ingester.shrink_hot_tier(0)
