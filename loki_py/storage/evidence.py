@@ -16,6 +16,8 @@ EXCERPT_BYTES_MAX = 120
 FOREIGN = "not the bucket's response"
 
 _BUCKET_ETAG = re.compile(r'(?:W/)?"?(?:[0-9a-f]{32}|0x[0-9a-f]{8})', re.IGNORECASE)
+# nginx, Apache and IIS join a file's time and size; generated pages have weak ETags.
+_WEB_ETAG = re.compile(r'W/|"?[0-9a-f]{1,16}[-:][0-9a-f]', re.IGNORECASE)
 _BUCKET_HEADERS = "x-amz-request-id", "x-amz-meta-crc32c", "x-guploader-uploadid"
 _CODE = re.compile(rb"<Code>\s*([\w.]{1,64})\s*</Code>")
 _URL_QUERY = re.compile(r"\?[^\s\"'<>]*=[^\s\"'<>]*")
@@ -64,9 +66,12 @@ class Reply:
         match operation:
             case "GetObject" | "HeadObject":
                 kind = self.headers.get("content-type", "")
-                return is_object(etag, kind) or self._has_bucket_header()
+                has_version = bool(etag) or "last-modified" in self.headers
+                return is_object(etag, kind) or (
+                    has_version and self._has_bucket_header()
+                )
             case "PutObject" | "UploadPart":
-                return is_bucket_etag(etag) or bool(etag and not self.body)
+                return self._is_receipt(etag)
             case "CreateMultipartUpload":
                 return self._has_element("UploadId")
             case "CompleteMultipartUpload":
@@ -76,6 +81,11 @@ class Reply:
             case "ListObjects" | "ListObjectsV2":
                 return self._has_element("ListBucketResult", "IsTruncated")
         return True
+
+    def _is_receipt(self, etag: str) -> bool:
+        is_plausible = not (self.body or _WEB_ETAG.match(etag))
+        has_evidence = is_bucket_etag(etag) or is_plausible or self._has_bucket_header()
+        return bool(etag) and has_evidence
 
     def _has_bucket_header(self) -> bool:
         return any(name in self.headers for name in _BUCKET_HEADERS)
@@ -94,7 +104,8 @@ def is_bucket_etag(etag: str) -> bool:
 
 def is_object(etag: str, content_type: str) -> bool:
     """Return whether a successful read has an object, and not a web server's page."""
-    return is_bucket_etag(etag) or bool(etag and "html" not in content_type.lower())
+    is_page = "html" in content_type.lower() or _WEB_ETAG.match(etag)
+    return is_bucket_etag(etag) or bool(etag and not is_page)
 
 
 def parse_xml(body: bytes) -> ET.Element | None:

@@ -55,6 +55,9 @@ WITHOUT_ROUTE = {
     "empty 200": lambda _: Answer(200),
     "page": lambda _: Answer(200, PAGE, {"content-type": "text/html"}),
     "page with ETag": lambda _: Answer(200, PAGE, PAGE_HEADERS),
+    "empty file": lambda _: Answer(
+        200, b"", PAGE_HEADERS | {"content-type": "text/plain"}
+    ),
     "plain 404": lambda _: Answer(404, b"no route", {"content-type": "text/plain"}),
     "plain 403": lambda _: Answer(403, PAGE, {"content-type": "text/html"}),
     "redirect": lambda _: Answer(303, headers={"location": f"{LOGIN}?sig=secret"}),

@@ -117,7 +117,9 @@ def test_authority_of_the_system_or_library_is_trusted(private, monkeypatch, var
     file.with_name("0123abcd.0").symlink_to(file)
     invalid = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"
     file.with_name("0123abcd.1").write_text(invalid)
-    monkeypatch.setenv(variable, str(file.parent if "DIR" in variable else file))
+    monkeypatch.setenv(
+        variable, f"/none:{file.parent}" if "DIR" in variable else str(file)
+    )
 
     with store_at(url) as store:
         store.start()

@@ -5,6 +5,7 @@ library's own list stays trusted, because a small image may have no other.
 """
 
 import atexit
+import os
 import re
 import ssl
 import sys
@@ -24,7 +25,8 @@ _open_files: list[SharedMemory] = []
 def authorities_with(library_path: str) -> bytes:
     """Return, as PEM, the system's authorities and those of a file or folder."""
     system = ssl.get_default_verify_paths()
-    return _joined(system.cafile, system.capath, library_path)
+    folders = os.environ.get(system.openssl_capath_env, system.openssl_capath)
+    return _joined(system.cafile, *folders.split(os.pathsep), library_path)
 
 
 def authorities_file_with(library_path: str) -> str:
