@@ -25,7 +25,7 @@ from loki_py.config.schema import Config
 from loki_py.deletion.removals import Removals
 from loki_py.deletion.requests import RequestState
 from loki_py.deletion.store import DeleteStore
-from loki_py.errors import ConfigInvalid, NotReady, ObjectNotFound, Unavailable
+from loki_py.errors import ConfigInvalid, NotReady, Unavailable
 from loki_py.ingester.blockstore import HotFlush
 from loki_py.ingester.flush_checks import FlushChecks
 from loki_py.ingester.unflushed import hot_flushes, unflushed_tenants
@@ -33,7 +33,7 @@ from loki_py.ring.kv.etcd import EtcdKv
 from loki_py.ring.settings import RingSettings
 from loki_py.ring.watcher import RingWatcher
 from loki_py.storage.abc import ObjectStore
-from loki_py.storage.inventory import has_objects, problem_of, tenants_in
+from loki_py.storage.inventory import has_objects, tenants_in
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
@@ -69,7 +69,7 @@ def verify_all(
             raise ConfigInvalid("the bucket has no tenant; check its name and prefix")
         for tenant in chosen:
             lost = _lost_flushes(config, store, tenant, flushes.get(tenant, ()))
-            yield from lost.values()
+            yield from dict.fromkeys(lost.values())
             for finding in findings_of(store, tenant, partial(on_pack, tenant)):
                 if not any(key in finding.problem for key in lost):
                     yield finding
@@ -83,23 +83,28 @@ def verify_all(
 def _lost_flushes(
     config: Config, store: ObjectStore, tenant: str, flushes: Sequence[HotFlush]
 ) -> dict[str, Finding]:
-    """Return a finding for each local flush that the store lacks, by a missing key."""
+    """Return a finding for each local flush that the store lacks, by its keys."""
     overrides = overrides_of(config, CollectorRegistry())
     checks = FlushChecks(store, Removals.of(config), overrides, SystemClock())
     if not (incomplete := checks.incomplete(flushes)):
         return {}
     overrides.load()
     try:
-        keys = checks.judge(tenant, incomplete).lost.values()
+        lost = checks.judge(tenant, incomplete).lost
     except Unavailable as error:
         key = incomplete[0].record.ulid
         problem = f"the flush {key} cannot be checked: {error}"
         return {problem: Finding(problem, "remove that cause, and verify again")}
     repair = (
-        f"keep {config.block_directory}, which still has its lines, and start or "
-        "restart the store: it uploads them again"
+        f"keep {config.block_directory}, which still has its lines; the store uploads "
+        "them again after a start, or at POST /flush"
     )
-    return {key: Finding(problem_of(key, ObjectNotFound()), repair) for key in keys}
+    return {
+        key: Finding(f"{lost[record.ulid]} is missing or cut short", repair)
+        for record, _ in incomplete
+        if record.ulid in lost
+        for key in record.keys
+    }
 
 
 class SqlDatabase(NamedTuple):

@@ -2,6 +2,7 @@
 
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
+from datetime import date
 
 from loki_py.base.encoding.ulid import created_ns_of
 from loki_py.config.units import DAY_NS
@@ -202,6 +203,10 @@ def written_ns_of(key: str) -> int:
 def day_number_of(timestamp_ns: int) -> int:
     """Return the day of a timestamp's folder, counted from 1970."""
     return max(timestamp_ns // DAY_NS, 0)
+
+
+def end_ns_of(day: str) -> int:
+    return ((date.fromisoformat(day) - date(1970, 1, 1)).days + 1) * DAY_NS
 
 
 def folder_of(key: str) -> str:

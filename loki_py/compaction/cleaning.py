@@ -19,19 +19,23 @@ Blocking; used by one thread at a time for each tenant.
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 
-from loki_py.compaction.catalog import Catalog, FileSummary, pack_keys_of
+from loki_py.base.runtime.logs import logger_of
+from loki_py.compaction.catalog import Catalog, FileSummary, end_ns_of, pack_keys_of
 from loki_py.compaction.index_jobs import copy_index, is_still_expired
 from loki_py.compaction.process import JobRunner
 from loki_py.compaction.reports import Report
 from loki_py.compaction.size_limits import Cutoff
 from loki_py.compaction.workspace import AtStep
 from loki_py.deletion.due import Due
-from loki_py.errors import CorruptData, ObjectNotFound
+from loki_py.deletion.horizons import Horizon, record_horizon
+from loki_py.errors import CorruptData, ObjectNotFound, Unavailable
 from loki_py.index.files import MergeRecord
-from loki_py.model.tombstones import Tombstones
+from loki_py.model.tombstones import FOR_EVER, Tombstones
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.inventory import check_pack, problem_of
 from loki_py.storage.removal import Reason, remove_object
+
+log = logger_of("compactor")
 
 
 def reason_of(record: MergeRecord) -> Reason:
@@ -143,10 +147,23 @@ class Cleaner:
             if not is_checked and self._bad_packs(merge, checks_all=True):
                 self._bring_back_sources()
                 return
+            self._record_horizon(merge, merge.merge)
             for key in remains:
                 self._remove(key, reason_of(merge.merge))
         if merge.key not in catalog.replaced():
             self._close(merge)
+
+    def _record_horizon(self, merge: FileSummary, record: MergeRecord) -> None:
+        """Keep ingesters from taking the dropped entries for lost ones."""
+        then = Tombstones((), record.retention or FOR_EVER, record.now_ns)
+        before_ns = end_ns_of(merge.day) if record.size_limit else then.retained_from_ns
+        if before_ns <= 0:
+            return
+        tenant = self.report.tenant
+        try:
+            record_horizon(self.store, tenant, Horizon(merge.written_ns, before_ns))
+        except Unavailable as error:  # a full disk must not stop what frees it
+            log.warning("horizon not recorded", tenant=tenant, reason=str(error))
 
     def _bad_packs(self, merge: FileSummary, *, checks_all: bool) -> dict[str, str]:
         """Return an error message for each new pack that fails verification, by key."""

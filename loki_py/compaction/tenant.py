@@ -12,7 +12,6 @@ owner does the same merge, the slower of the two discards its result.
 import contextlib
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field, replace
-from datetime import date
 from typing import ParamSpec, Protocol, TypeVar
 
 from loki_py.base.runtime.clock import Clock
@@ -21,6 +20,7 @@ from loki_py.cluster.protocols import LocalCopies
 from loki_py.compaction.catalog import (
     Catalog,
     FileSummary,
+    end_ns_of,
     folder_of,
     pack_keys_of,
     written_ns_of,
@@ -234,7 +234,7 @@ class TenantCompactor:
         cutoff = tools.policy.cutoff_of(self.tenant, catalog, disk)
         await self._call_steps(self._drop_days(cutoff, report))
         if hidden := [file.day for file in catalog.open_merges() if file.size_limit]:
-            await tools.copies.drop_copies(self.tenant, end_ns=_end_ns_of(max(hidden)))
+            await tools.copies.drop_copies(self.tenant, end_ns=end_ns_of(max(hidden)))
         if catalog.open_merges():
             await self._clean(kind, cutoff, report)
         if any(work.merges_undone for work in report.days.values()):
@@ -503,7 +503,7 @@ class TenantCompactor:
             if not cleaner.undo_reason(merge)
         ]
         if dropped:
-            end_ns = _end_ns_of(max(dropped))
+            end_ns = end_ns_of(max(dropped))
             self._tools.patterns.scrub(self.tenant, Tombstones(), before_ns=end_ns)
         yield from cleaner.clean(ripe, checks_all=kind.is_manual)
 
@@ -537,7 +537,3 @@ class TenantCompactor:
 
         is_indexed = self._evicted[request].isdisjoint(self.catalog.unindexed())
         return is_indexed and all(map(is_clean, self.catalog.live()))
-
-
-def _end_ns_of(day: str) -> int:
-    return ((date.fromisoformat(day) - date(1970, 1, 1)).days + 1) * DAY_NS

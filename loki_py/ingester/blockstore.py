@@ -215,7 +215,8 @@ class BlockStore:
         Call this after all tenant parts have been registered.
 
         If a file of a flush is missing, the flush was being dropped when the process
-        ended, so its remaining parts are dropped too. Blocking.
+        ended, so its remaining parts are dropped too. So are those of a merged flush.
+        Blocking.
         """
         by_id: dict[str, list[LocalFile]] = {}
         for local in self.files.values():
@@ -230,7 +231,8 @@ class BlockStore:
                 if (part := local.parts.get(record.tenant)) and not part.flushed
             ]
             self.add_record(record, files)
-            if sorted(local.file.id for local in files) != sorted(record.files):
+            is_whole = sorted(local.file.id for local in files) == sorted(record.files)
+            if record.is_merged is True or not is_whole:
                 dropped += [(record.tenant, part) for part, _ in self.drop(record)]
         self._delete(self._forget_unused())
         return dropped
@@ -284,16 +286,16 @@ class BlockStore:
         del self.records[old.ulid]
         self.add_record(new, files)
 
-    def clear_packs(self, records: Iterable[FlushRecord]) -> None:
-        """Rewrite the records of merged flushes without their packs. Blocking.
+    def mark_merged(self, records: Iterable[FlushRecord]) -> None:
+        """Rewrite the records of dropped flushes that a merge has replaced. Blocking.
 
-        A record stays while other tenants use its files. This spares the next start the
-        search for its entries.
+        A record stays while other tenants use its files. The next start would otherwise
+        serve its entries again, even those that the merge has removed.
         """
         for record in records:
             with contextlib.suppress(OSError):
                 if self._record_path(record.ulid).exists():
-                    self.write_record(msgspec.structs.replace(record, packs=()))
+                    self.write_record(msgspec.structs.replace(record, is_merged=True))
 
     def flush_of(self, record: FlushRecord) -> HotFlush:
         return HotFlush(record, [self.files[n] for n in self.generations_of(record)])

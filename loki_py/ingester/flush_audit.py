@@ -5,6 +5,7 @@ objects. Used on the event loop, by one trim of the hot tier at a time.
 """
 
 import asyncio
+import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 
@@ -17,12 +18,11 @@ from loki_py.base.runtime.tasks import report_failure
 from loki_py.config.units import MINUTE_NS
 from loki_py.errors import LokiError
 from loki_py.ingester.blockstore import BlockStore, HotFlush
-from loki_py.ingester.flush_checks import FlushChecks
+from loki_py.ingester.flush_checks import FlushChecks, Verdicts
 from loki_py.ingester.flush_records import DUPLICATES_UNCOUNTED, FlushRecord
 from loki_py.ingester.flusher import Flusher
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.model.object_keys import prefix_of
-from loki_py.model.tombstones import Tombstones
 from loki_py.storage.removal import Reason, remove_object
 
 REPORTED_NS = 10 * MINUTE_NS
@@ -83,12 +83,12 @@ class FlushAudit:
         is_seen = record.ulid in self._fresh and record.ulid in self._seen_ns
         return is_seen or record.ulid in self.replaced or not record.packs
 
-    def in_doubt(self, *, age_ns_max: int | None = None) -> Iterator[FlushRecord]:
+    def in_doubt(self, *, age_ns_max: float = math.inf) -> Iterator[FlushRecord]:
         """Yield the flushes in doubt, and those not seen for `age_ns_max`."""
         now_ns = self.clock.monotonic_ns()
         for ulid, record in self.blocks.records.items():
             seen_ns = self._seen_ns.get(ulid)
-            if seen_ns is None or (age_ns_max and now_ns - seen_ns > age_ns_max):
+            if seen_ns is None or now_ns - seen_ns >= age_ns_max:
                 yield record
 
     def observe(self, prefix: str, keys: Iterator[str]) -> Iterator[str]:
@@ -100,13 +100,18 @@ class FlushAudit:
         for ulid in unseen.values():
             self._seen_ns.pop(ulid, None)
 
-    async def check(self, records: Iterable[FlushRecord]) -> bool:
+    async def check(
+        self, due: Sequence[FlushRecord], others: Iterable[FlushRecord]
+    ) -> bool:
         """Look for flushes in the store; return False at once if none needs that.
 
         Failures are left to the next trim.
+
+        Args:
+            due: the flushes that are about to be dropped; their packs are opened.
         """
         by_tenant: dict[str, dict[str, HotFlush]] = {}
-        for record in records:
+        for record in (*due, *others):
             if not self.may_drop(record):
                 own = by_tenant.setdefault(record.tenant, {})
                 own[record.ulid] = self.blocks.flush_of(record)
@@ -116,12 +121,14 @@ class FlushAudit:
         has_failed = asyncio.Event()
         # A tenant that always fails must not keep the others from being checked.
         tenants = sorted(by_tenant, key=self.errors.__contains__)
-        await asyncio.gather(
-            *(
-                self._try(each, [*by_tenant[each].values()], has_failed)
-                for each in tenants
+        dropping = {record.tenant for record in due}
+        checks = (
+            self._try(
+                t, [*by_tenant[t].values()], has_failed, is_quick=t not in dropping
             )
+            for t in tenants
         )
+        await asyncio.gather(*checks)
         return True
 
     def end_trim(self) -> None:
@@ -140,13 +147,18 @@ class FlushAudit:
                 self._expected.pop(prefix, None)
 
     async def _try(
-        self, tenant: str, flushes: Sequence[HotFlush], has_failed: asyncio.Event
+        self,
+        tenant: str,
+        flushes: Sequence[HotFlush],
+        has_failed: asyncio.Event,
+        *,
+        is_quick: bool,
     ) -> None:
         try:
             async with self.lanes.admitted(tenant):
                 if has_failed.is_set() or self.is_stopping:
                     return  # the store would probably fail for this tenant too
-                incomplete = await self._look_up(flushes)
+                incomplete = await self._look_up(flushes, is_quick=is_quick)
             if incomplete:
                 line_bytes = sum(each.line_bytes for each in incomplete)
                 async with self.lanes.admitted(tenant, line_bytes):
@@ -161,11 +173,15 @@ class FlushAudit:
         else:
             self.errors.pop(tenant, None)
 
-    async def _look_up(self, flushes: Sequence[HotFlush]) -> Sequence[HotFlush]:
+    async def _look_up(
+        self, flushes: Sequence[HotFlush], *, is_quick: bool
+    ) -> Sequence[HotFlush]:
         """Return the flushes that lack an object."""
         # An index file is seen only once, because the compactor can write it again.
         indexed = {f.record.ulid for f in flushes if f.record.ulid in self._seen_ns}
-        found = await self.lanes.call(self.checks.incomplete, flushes, indexed=indexed)
+        found = await self.lanes.call(
+            self.checks.incomplete, flushes, indexed=indexed, is_quick=is_quick
+        )
         lacking = {each.record.ulid for each in found}
         for record, _ in flushes:
             if record.ulid in lacking:
@@ -191,9 +207,9 @@ class FlushAudit:
         self.replaced |= verdicts.replaced
         for flush in flushes:
             if flush.record.ulid in verdicts.lost:
-                await self._upload_again(flush, verdicts.removed)
+                await self._upload_again(flush, verdicts)
 
-    async def _upload_again(self, flush: HotFlush, removed: Tombstones) -> None:
+    async def _upload_again(self, flush: HotFlush, verdicts: Verdicts) -> None:
         """Flush the files once more; after a crash, the next check finds the copy."""
         old, call = flush.record, self.lanes.call
         outcome = await call(
@@ -201,16 +217,16 @@ class FlushAudit:
             old.tenant,
             flush.files,
             clock=self.clock,
-            removed=removed,
+            removed=verdicts.removed.of_flush(old.ulid),
         )
         self.on_flushed(old.tenant, outcome.index_key, outcome.index)
         if outcome.damage:
             await call(self.blocks.quarantine_damaged, outcome.damage)
         # Queries would fail on an index file whose pack is missing.
-        for key in (
-            old.index_key,
-            *([] if outcome.record.packs else [outcome.index_key]),
-        ):
+        useless = [old.index_key, *sorted(verdicts.useless.intersection(old.packs))]
+        if not outcome.record.packs:
+            useless.append(outcome.index_key)
+        for key in useless:
             await call(remove_object, self.checks.store, key, Reason.REPLACED)
         new = msgspec.structs.replace(outcome.record, duplicates=DUPLICATES_UNCOUNTED)
         await self.blocks.replace_record(old, new)

@@ -22,7 +22,7 @@ from loki_py.chunks.pack.reader import row_read
 from loki_py.chunks.pack.selection import PackSelection
 from loki_py.config.limits import Overrides
 from loki_py.config.units import DAY_NS
-from loki_py.deletion.removals import Removals
+from loki_py.deletion.removals import Removals, Removed
 from loki_py.errors import CorruptData, ObjectNotFound
 from loki_py.index.files import PackRef, decode_index_file
 from loki_py.ingester.blockstore import HotFlush
@@ -33,12 +33,14 @@ from loki_py.model.tombstones import Mask, Tombstones
 from loki_py.scan import digests
 from loki_py.scan.spec import Columns
 from loki_py.storage.abc import ObjectStore
-from loki_py.storage.confirmed import has_object, read_listed
+from loki_py.storage.confirmed import read_listed
 from loki_py.storage.inventory import keys_of
 from loki_py.storage.packs import open_pack
 
 LOOKUPS_MAX = 4
-"""More keys than this are looked for in a listing first."""
+"""In a quick check, more keys than this are looked for in a listing first."""
+
+_PARQUET_END = b"PAR1"
 
 READ_BYTES = 8 << 20
 """How many bytes of a pack's lines are compared at a time."""
@@ -52,11 +54,13 @@ class Verdicts:
         removed: what may be gone on purpose, and must not be uploaded again.
         replaced: the ULIDs of the flushes whose remaining entries are in other packs.
         lost: a missing object of each flush that must be uploaded again, by ULID.
+        useless: the missing or cut packs that no index file of a merge lists.
     """
 
-    removed: Tombstones
+    removed: Removed
     replaced: set[str] = field(default_factory=set)
     lost: dict[str, str] = field(default_factory=dict)
+    useless: set[str] = field(default_factory=set)
 
 
 class _IndexSummary(NamedTuple):
@@ -75,25 +79,41 @@ class FlushChecks:
     overrides: Overrides
     clock: Clock
 
-    def absent(self, keys: Collection[str]) -> set[str]:
-        """Return those of some packs, or of some index files, that the store lacks."""
+    def absent(self, keys: Collection[str], *, is_quick: bool = False) -> set[str]:
+        """Return the missing or cut objects; all keys are of one tenant and kind."""
         unseen = set(keys)
-        if len(unseen) > LOOKUPS_MAX:
+        if is_quick and len(unseen) > LOOKUPS_MAX:
             folder = commonpath(sorted(unseen))
             unseen.difference_update(self.store.list(f"{folder}/"))
-        return {key for key in sorted(unseen) if not has_object(self.store, key)}
+        return {key for key in sorted(unseen) if not self._has_end(key)}
+
+    def _has_end(self, key: str) -> bool:
+        length = len(_PARQUET_END)
+        try:
+            file = self.store.open_input(key)
+            size = file.size()
+            return size > length and file.read_at(length, size - length) == _PARQUET_END
+        except ObjectNotFound:
+            return False
 
     def incomplete(
-        self, flushes: Sequence[HotFlush], *, indexed: Collection[str] = ()
+        self,
+        flushes: Sequence[HotFlush],
+        *,
+        indexed: Collection[str] = (),
+        is_quick: bool = False,
     ) -> list[HotFlush]:
         """Return those of one tenant's flushes that lack an object.
 
         Args:
             indexed: the ULIDs of flushes whose index file need not be looked up.
+            is_quick: whether it is enough that an object is listed.
         """
         records = [each.record for each in flushes]
-        absent = self.absent([key for record in records for key in record.packs])
-        absent |= self.absent([r.index_key for r in records if r.ulid not in indexed])
+        packs = [key for record in records for key in record.packs]
+        index = [record.index_key for record in records if record.ulid not in indexed]
+        absent = self.absent(packs, is_quick=is_quick)
+        absent |= self.absent(index, is_quick=is_quick)
         return [each for each in flushes if not absent.isdisjoint(each.record.keys)]
 
     def judge(self, tenant: str, flushes: Sequence[HotFlush]) -> Verdicts:
@@ -107,14 +127,17 @@ class FlushChecks:
         }
         readable = {ref.key for ref in packs} - absent
         live = index.keys() - {key for file in index.values() for key in file.replaces}
-        removed = self.removals.tombstones_of(
+        removed = self.removals.of_tenant(
             self.store,
             tenant,
             self.overrides.limits_of(tenant),
             now_ns=self.clock.now_ns(),
         )
         gone = [each for each in flushes if not readable.issuperset(each.record.packs)]
-        search, verdicts = _EntrySearch(gone, removed), Verdicts(removed)
+        others = index.keys() - {each.record.index_key for each in flushes}
+        kept = {ref.key for key in others for ref in index[key].packs}
+        verdicts = Verdicts(removed, useless=absent - kept)
+        search = _EntrySearch(gone, removed)
         for ref, span in reversed(packs.items()):
             with suppress(CorruptData, ObjectNotFound):
                 search.look_in(self.store, ref, span)
@@ -156,12 +179,12 @@ class _EntrySearch:
     It needs about 40 bytes for an entry, and the hot tier's size bounds their number.
     """
 
-    def __init__(self, flushes: Sequence[HotFlush], removed: Tombstones) -> None:
+    def __init__(self, flushes: Sequence[HotFlush], removed: Removed) -> None:
         self._of_flushes: list[list[digests.Keys]] = []
         keys, times = [np.zeros(0, np.uint64)], [np.zeros(0, np.int64)]
         for flush in flushes:
             first = len(keys)
-            for batch in _batches_of(flush, removed):
+            for batch in _batches_of(flush, removed.of_flush(flush.record.ulid)):
                 keys.append(digests.keys_of(batch))
                 times.append(batch.timestamp_ns)
             self._of_flushes.append(keys[first:])

@@ -35,9 +35,10 @@ class FlushRecord(msgspec.Struct, frozen=True, kw_only=True):
         tenant: the tenant whose entries were flushed.
         files: the ids of the block files from which the tenant's entries were flushed.
         packs: object keys of the packs that hold the flushed entries; none if other
-            ingesters or a merge have taken the entries over.
+            ingesters have taken the entries over.
         flushed_ns: wall clock at which pack and index were durable.
         duplicates: the number of entries that occurred in more than one file.
+        is_merged: whether the flush was dropped because a merge had replaced it.
     """
 
     version: int = VERSION
@@ -47,6 +48,7 @@ class FlushRecord(msgspec.Struct, frozen=True, kw_only=True):
     packs: tuple[str, ...]
     flushed_ns: int
     duplicates: int
+    is_merged: bool | msgspec.UnsetType = msgspec.UNSET
 
     @property
     def index_key(self) -> str:

@@ -115,8 +115,12 @@ class FlushScheduler:
 
         Raises: Unavailable if the object store refuses.
         """
-        await self.flush_files([*self._blocks.files.values()], successors)
-        await self._hot_tier.check_all()
+        files = [*self._blocks.files.values()]
+        # A client that flushes after every push must not pay for all earlier flushes.
+        is_last = self._is_stopping or successors is not None
+        skips_recent = bool(_unflushed_tenants(files)) and not is_last
+        await self.flush_files(files, successors)
+        await self._hot_tier.check_all(skips_recent=skips_recent)
         self.forget_idle_streams()
 
     async def flush_files(

@@ -9,6 +9,7 @@ Used on the event loop.
 """
 
 import asyncio
+import math
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
 
@@ -38,7 +39,7 @@ Without this limit, an idle ingester would keep expired lines forever.
 """
 
 UNSEEN_NS_MAX = MINUTE_NS
-"""`check_all` skips the flushes that were seen more recently."""
+"""`check_all` may skip the flushes that were seen more recently."""
 
 
 class HotTier:
@@ -113,12 +114,13 @@ class HotTier:
         # If the caller is cancelled, the deleting thread continues under the lock.
         await asyncio.shield(self._trim(bytes_max))
 
-    async def check_all(self) -> None:
+    async def check_all(self, *, skips_recent: bool) -> None:
         """Trim, and check all flushes, because the disk may be given up next.
 
         Raises: OSError; Unavailable if a flush is lost or in doubt, and stays so.
         """
-        await asyncio.shield(self._trim(None, unseen_ns_max=UNSEEN_NS_MAX))
+        unseen_ns_max = UNSEEN_NS_MAX if skips_recent else 0
+        await asyncio.shield(self._trim(None, unseen_ns_max=unseen_ns_max))
         audit = self._audit
         if audit.errors and not all(map(audit.may_drop, audit.in_doubt())):
             raise Unavailable(f"flush failed: {min(audit.errors.values())}")
@@ -130,12 +132,12 @@ class HotTier:
             return
 
     async def _trim(
-        self, bytes_max: int | None, *, unseen_ns_max: int | None = None
+        self, bytes_max: int | None, *, unseen_ns_max: float = math.inf
     ) -> None:
         audit = self._audit
         async with self._deleting:
             due = [*self._due(bytes_max)]
-            if await audit.check([*due, *audit.in_doubt(age_ns_max=unseen_ns_max)]):
+            if await audit.check(due, audit.in_doubt(age_ns_max=unseen_ns_max)):
                 due = [*self._due(bytes_max)]
             dropped = [*filter(audit.may_drop, due)]
             merged = [record for record in dropped if record.ulid in audit.replaced]
@@ -144,7 +146,7 @@ class HotTier:
                 self._drop(record)
             await self._blocks.delete_unused()
             if merged:
-                await asyncio.to_thread(self._blocks.clear_packs, merged)
+                await asyncio.to_thread(self._blocks.mark_merged, merged)
         self._evicted.intersection_update(self._blocks.files)
 
     def _due(self, bytes_max: int | None) -> Iterator[FlushRecord]:

@@ -63,7 +63,8 @@ def hot_flushes(blocks: Path) -> dict[str, list[HotFlush]]:
     files = {local.file.id: local for local in _files_in(blocks)}
     found: dict[str, list[HotFlush]] = {}
     for record in _records_in(blocks):
-        if record.packs and files.keys() >= set(record.files):
+        has_packs = record.packs and record.is_merged is not True
+        if has_packs and files.keys() >= set(record.files):
             own = [files[file_id] for file_id in record.files]
             found.setdefault(record.tenant, []).append(HotFlush(record, own))
     return found

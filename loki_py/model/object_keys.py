@@ -10,6 +10,7 @@
     <tenant>/lake/…                                  see `lake.snapshots`
     @compactor/…                                     see `compaction.holds`
     @feeder/…                                        see `importing.feeder.ledger`
+    @horizons/…                                      see `deletion.horizons`
     @store/…                                         see `storage.identity`
     @store/claims/…                                  see `storage.vouchers`
     @store/keys/…                                    see `cluster.proofs.security`
@@ -90,6 +91,10 @@ def tenant_of(folder: str) -> str | None:
 
 def prefix_of(tenant: str, kind: ObjectKind) -> str:
     return f"{_part_of(tenant)}/{kind}/"
+
+
+def horizons_prefix(tenant: str) -> str:
+    return f"@horizons/{_part_of(tenant)}/"
 
 
 def parts_of_key(key: str) -> ObjectKey | None:

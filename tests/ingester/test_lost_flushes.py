@@ -7,6 +7,7 @@ from fakes.compactors import CANCEL, DAY, HOUR, World
 from fakes.ingester_rig import SECOND, IngesterRig
 from fakes.ingesters import group_of
 from fakes.memory_store import MemoryStore
+from fakes.scans import ALL
 
 from loki_py.compaction.verify import findings_of
 from loki_py.deletion.removals import Removals
@@ -178,17 +179,50 @@ REMOVALS = {
 async def test_removed_lines_do_not_come_back(rig, world, removal, is_lost):
     async with rig.ingester() as ingester:
         await flush(rig, ingester, "first")
-        await flush(rig, ingester, "old and alone", age_ns=4 * DAY)
+        await flush(rig, ingester, "old and alone", age_ns=3 * DAY)
         await ingester.push(group_of("t", rig.batch((0, -3 * DAY // SECOND, "old"))))
         keys = await flush(rig, ingester, "new")
     lose(rig, keys if is_lost else ())
     REMOVALS[removal](world)
     await world.settle()
     await world.settle()
+    world.set_limits()
 
     assert bool(await check_after_restart(rig)) == is_lost
 
     assert sorted(world.lines_on_disk()) == ["first", "new"]
+
+
+async def test_old_lines_come_back_unless_a_limit_has_dropped_them(rig, world):
+    """The first limit has dropped their day before they came; the second is far off."""
+    world.flush(-72)
+    world.flush(0)
+    REMOVALS["size limit"](world)
+    await world.settle()
+    assert len(list(world.store.list("@horizons/t/"))) == 1
+    world.set_limits(retention_bytes="1GB")
+    async with rig.ingester() as ingester:
+        lose(rig, await flush(rig, ingester, "imported", age_ns=5 * DAY))
+
+        await ingester.flush()
+
+    assert "imported" in world.lines_on_disk()
+
+
+@pytest.mark.parametrize("length", [0, 4, -1])
+async def test_pack_that_is_cut_short_is_replaced_before_its_copy_goes(
+    rig, world, length
+):
+    async with rig.ingester() as ingester:
+        for line in "abcdef":
+            await flush(rig, ingester, line)
+        key = world.objects("packs")[0]
+        rig.store.put(key, rig.store.get(key)[:length])
+
+        await ingester.shrink_hot_tier(0)
+
+    assert await lines_of(world) == [*"abcdef"]
+    assert findings_of(world.store, "t", lambda *_: None) == []
 
 
 async def test_lines_of_a_request_that_can_be_cancelled_come_back(rig, world):
@@ -212,7 +246,7 @@ async def test_index_file_of_a_lost_pack_goes_if_all_its_lines_are_deleted(rig, 
     assert world.objects("index") == world.objects("packs") == []
 
 
-async def test_merged_flush_in_a_shared_file_is_not_checked_after_a_start(rig, world):
+async def test_merged_flush_in_a_shared_file_stays_dropped_after_a_start(rig, world):
     async with rig.ingester() as ingester:
         for tenant in ("t", "other"):
             await ingester.push(group_of(tenant, rig.batch((0, 0, "a"))))
@@ -222,5 +256,7 @@ async def test_merged_flush_in_a_shared_file_is_not_checked_after_a_start(rig, w
     lose(rig, world.objects())
     rig.store.calls.clear()
 
-    assert await check_after_restart(rig) == ""
+    async with rig.ingester() as ingester:
+        await ingester._flushes.flush_due()
+        assert not (await ingester.select("t", ALL)).fragments
     assert not rig.store.calls

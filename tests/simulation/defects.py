@@ -148,7 +148,7 @@ DEFECTS: dict[str, dict[str, object]] = {
     # A flush counts as stored once its uploads were acknowledged.
     "believed-flush": {
         "ingester.flusher.put_confirmed": lambda store, *what: store.put(*what),
-        "ingester.flush_checks.FlushChecks.absent": lambda *_: set(),
+        "ingester.flush_checks.FlushChecks.absent": lambda *_, **__: set(),
     },
     # A listing ends with the first page that has no token.
     "believed-listing": {"storage.listings.whole_listing": _pages_with_tokens},
