@@ -25,7 +25,7 @@ from loki_py.config.schema import Config
 from loki_py.deletion.removals import Removals
 from loki_py.deletion.requests import RequestState
 from loki_py.deletion.store import DeleteStore
-from loki_py.errors import ConfigInvalid, NotReady, Unavailable
+from loki_py.errors import ConfigInvalid, NotReady, ObjectNotFound, Unavailable
 from loki_py.ingester.blockstore import HotFlush
 from loki_py.ingester.flush_checks import FlushChecks
 from loki_py.ingester.unflushed import hot_flushes, unflushed_tenants
@@ -33,7 +33,7 @@ from loki_py.ring.kv.etcd import EtcdKv
 from loki_py.ring.settings import RingSettings
 from loki_py.ring.watcher import RingWatcher
 from loki_py.storage.abc import ObjectStore
-from loki_py.storage.inventory import has_objects, tenants_in
+from loki_py.storage.inventory import has_objects, problem_of, tenants_in
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
@@ -100,7 +100,9 @@ def _lost_flushes(
         "them again after a start, or at POST /flush"
     )
     return {
-        key: Finding(f"{lost[record.ulid]} is missing or cut short", repair)
+        key: Finding(
+            f"{problem_of(lost[record.ulid], ObjectNotFound())} or cut short", repair
+        )
         for record, _ in incomplete
         if record.ulid in lost
         for key in record.keys

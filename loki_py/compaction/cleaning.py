@@ -30,7 +30,7 @@ from loki_py.deletion.due import Due
 from loki_py.deletion.horizons import Horizon, record_horizon
 from loki_py.errors import CorruptData, ObjectNotFound, Unavailable
 from loki_py.index.files import MergeRecord
-from loki_py.model.tombstones import FOR_EVER, Tombstones
+from loki_py.model.tombstones import Tombstones
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.inventory import check_pack, problem_of
 from loki_py.storage.removal import Reason, remove_object
@@ -155,13 +155,15 @@ class Cleaner:
 
     def _record_horizon(self, merge: FileSummary, record: MergeRecord) -> None:
         """Keep ingesters from taking the dropped entries for lost ones."""
-        then = Tombstones((), record.retention or FOR_EVER, record.now_ns)
-        before_ns = end_ns_of(merge.day) if record.size_limit else then.retained_from_ns
-        if before_ns <= 0:
+        if record.size_limit:
+            horizon = Horizon(merge.written_ns, end_ns_of(merge.day))
+        elif record.retention:
+            horizon = Horizon(merge.written_ns, record.now_ns, record.retention)
+        else:
             return
         tenant = self.report.tenant
         try:
-            record_horizon(self.store, tenant, Horizon(merge.written_ns, before_ns))
+            record_horizon(self.store, tenant, horizon)
         except Unavailable as error:  # a full disk must not stop what frees it
             log.warning("horizon not recorded", tenant=tenant, reason=str(error))
 

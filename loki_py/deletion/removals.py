@@ -12,7 +12,7 @@ from loki_py.deletion.horizons import Horizon, horizons_of
 from loki_py.deletion.requests import RequestState, tombstone_of
 from loki_py.deletion.retention import retention_of
 from loki_py.deletion.store import DeleteStore
-from loki_py.model.tombstones import FIRST_NS, FOR_EVER, Tombstone, Tombstones
+from loki_py.model.tombstones import FOR_EVER, Tombstones
 from loki_py.storage.abc import ObjectStore
 
 
@@ -28,8 +28,7 @@ class Removed:
         now = self.tombstones
         # A horizon in the future comes from a wrong clock.
         since = range(created_ns_of(ulid), now.now_ns + 1)
-        passed = (each.before_ns for each in self.horizons if each.at_ns in since)
-        older = (Tombstone((), FIRST_NS, before_ns) for before_ns in passed)
+        older = (each.tombstone() for each in self.horizons if each.at_ns in since)
         return replace(now, requests=(*now.requests, *older))
 
 

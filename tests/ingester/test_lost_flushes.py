@@ -170,6 +170,9 @@ async def test_finished_merge_counts_only_for_the_lines_it_has(rig, world, is_on
 REMOVALS = {
     "request": lambda world: world.delete('{app="a"} |= "old"'),
     "retention": lambda world: world.set_limits(retention_period="48h"),
+    "stream's retention": lambda world: world.set_limits(
+        retention_stream=[{"selector": '{app="a"}', "period": "48h"}]
+    ),
     "size limit": lambda world: world.set_limits(retention_bytes="1B"),
 }
 
