@@ -33,7 +33,7 @@ def simulate(*arguments):
 def test_fixed_seeds_find_no_failure(nightly):
     """A new step changes what seeds draw; if coverage is lost, choose other seeds."""
     reached = Counter()
-    for seeds in ["40-69"] if nightly else [0, 347]:
+    for seeds in ["40-69"] if nightly else [0, 314]:
         status, text, summary = simulate("--seeds", seeds)
         assert (status, summary["failures"], text) == (0, 0, "")
         reached += summary["reached"]
