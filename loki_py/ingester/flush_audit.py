@@ -20,7 +20,7 @@ from loki_py.errors import LokiError
 from loki_py.ingester.blockstore import BlockStore, HotFlush
 from loki_py.ingester.flush_checks import FlushChecks, Verdicts
 from loki_py.ingester.flush_records import DUPLICATES_UNCOUNTED, FlushRecord
-from loki_py.ingester.flusher import Flusher
+from loki_py.ingester.flusher import Flusher, FlushOutcome
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.model.object_keys import prefix_of
 from loki_py.storage.removal import Reason, remove_object
@@ -60,6 +60,8 @@ class FlushAudit:
     _fresh: set[str] = field(default_factory=set)
     # For the prefix of a listing: the keys that it must have, each with its flush.
     _expected: dict[str, dict[str, str]] = field(default_factory=dict)
+    # The second uploads of lost flushes whose remains could not be deleted yet.
+    _copies: dict[str, FlushOutcome] = field(default_factory=dict)
     _last_loss: tuple[int, str] = (0, "")
 
     @property
@@ -138,6 +140,7 @@ class FlushAudit:
         """Forget a flush that has left the hot tier."""
         self._seen_ns.pop(record.ulid, None)
         self.lost.pop(record.ulid, None)
+        self._copies.pop(record.ulid, None)
         self.replaced.discard(record.ulid)
         for kind in ("packs", "index"):
             expected = self._expected.get(prefix := prefix_of(record.tenant, kind), {})
@@ -177,8 +180,10 @@ class FlushAudit:
         self, flushes: Sequence[HotFlush], *, is_quick: bool
     ) -> Sequence[HotFlush]:
         """Return the flushes that lack an object."""
-        # An index file is seen only once, because the compactor can write it again.
-        indexed = {f.record.ulid for f in flushes if f.record.ulid in self._seen_ns}
+        # Before a drop, an index file that was seen is not looked up again. That saves
+        # a request, and the compactor can write such a file anew.
+        seen = {f.record.ulid for f in flushes if f.record.ulid in self._seen_ns}
+        indexed = () if is_quick else seen
         found = await self.lanes.call(
             self.checks.incomplete, flushes, indexed=indexed, is_quick=is_quick
         )
@@ -212,13 +217,17 @@ class FlushAudit:
     async def _upload_again(self, flush: HotFlush, verdicts: Verdicts) -> None:
         """Flush the files once more; after a crash, the next check finds the copy."""
         old, call = flush.record, self.lanes.call
-        outcome = await call(
-            self.flusher.flush,
-            old.tenant,
-            flush.files,
-            clock=self.clock,
-            removed=verdicts.removed.of_flush(old.ulid),
-        )
+        is_new = old.ulid not in self._copies
+        if is_new:
+            removed = verdicts.removed.of_flush(old.ulid)
+            self._copies[old.ulid] = await call(
+                self.flusher.flush,
+                old.tenant,
+                flush.files,
+                clock=self.clock,
+                removed=removed,
+            )
+        outcome = self._copies[old.ulid]
         self.on_flushed(old.tenant, outcome.index_key, outcome.index)
         if outcome.damage:
             await call(self.blocks.quarantine_damaged, outcome.damage)
@@ -232,7 +241,8 @@ class FlushAudit:
         await self.blocks.replace_record(old, new)
         self._last_loss = self.clock.monotonic_ns() + REPORTED_NS, self.lost[old.ulid]
         self.forget(old)
-        self.note_uploaded(new)
+        if is_new:
+            self.note_uploaded(new)
         log.info("lost flush uploaded again", tenant=old.tenant, packs=len(new.packs))
 
     def _note_seen(self, record: FlushRecord) -> None:

@@ -228,6 +228,31 @@ async def test_pack_that_is_cut_short_is_replaced_before_its_copy_goes(
     assert findings_of(world.store, "t", lambda *_: None) == []
 
 
+async def test_forced_flush_notices_a_lost_index_file(rig, world):
+    async with rig.ingester() as ingester:
+        lose(rig, await flush(rig, ingester, "a"), "/index/")
+
+        await ingester.flush()
+
+    assert await lines_of(world) == ["a"]
+
+
+async def test_flush_is_uploaded_only_once_while_deleting_fails(rig, world):
+    def refuse(_key):
+        raise Unavailable("access denied")
+
+    async with rig.ingester() as ingester:
+        lose(rig, await flush(rig, ingester, "a"), "/packs/")
+        rig.store.delete = refuse
+        for _ in range(3):
+            with pytest.raises(Unavailable, match="denied"):
+                await ingester.flush()
+        del rig.store.delete
+        await ingester.flush()
+
+    assert world.lines_on_disk() == await lines_of(world) == ["a"]
+
+
 async def test_lines_of_a_request_that_can_be_cancelled_come_back(rig, world):
     async with rig.ingester() as ingester:
         lose(rig, await flush(rig, ingester, "a"))
