@@ -4,6 +4,7 @@ import ast
 import re
 import shutil
 import subprocess
+from collections import Counter
 from functools import cache
 from graphlib import TopologicalSorter
 from pathlib import Path
@@ -225,6 +226,13 @@ def test_repository_has_only_the_known_folders():
         ".ci", ".github", "bench", "config", "deploy", "docs", "helm", "launcher",
         "loki_py", "python-client", "scripts", "tests",
     }  # fmt: skip
+
+
+def test_files_of_tests_have_distinct_names():
+    """pytest notices equal names only in a run that collects both files."""
+    names = Counter(path.name for path in Path(__file__).parent.rglob("test_*.py"))
+
+    assert [name for name, count in names.items() if count > 1] == []
 
 
 def test_every_module_has_a_docstring():
