@@ -37,29 +37,29 @@ class Removals:
     """The compactor's settings, for a process that must not undo its work.
 
     Attributes:
-        is_enabled, cancel_ns: see `CompactionPolicy`.
+        is_enabled: see `CompactionPolicy`.
+        hiding_ns: for so long, a request that is not processed only hides its entries.
+            They must return if it is cancelled, also by force.
     """
 
     is_enabled: bool = True
-    cancel_ns: int = DAY_NS
+    hiding_ns: int = DAY_NS
 
     @classmethod
     def of(cls, config: Config) -> Self:
-        return cls(config.compactor.retention_enabled, config.compactor.cancel_ns)
+        own = config.compactor
+        return cls(own.retention_enabled, own.cancel_ns + own.grace_ns)
 
     def of_tenant(
         self, store: ObjectStore, tenant: str, limits: Limits, *, now_ns: int
     ) -> Removed:
-        """Return what may be gone on purpose. Raises: Unavailable.
-
-        The entries of a request that can still be cancelled are only hidden.
-        """
+        """Return what may be gone on purpose. Raises: Unavailable."""
         is_removing = self.is_enabled and limits.deletion_mode == REMOVES
         requests = [
             tombstone_of(each.request)
             for each in DeleteStore(store).list(tenant)
             if each.state is RequestState.PROCESSED
-            or (is_removing and now_ns - each.request.created_ns >= self.cancel_ns)
+            or (is_removing and now_ns - each.request.created_ns >= self.hiding_ns)
         ]
         retention = retention_of(limits) if self.is_enabled else FOR_EVER
         horizons = horizons_of(store, tenant).values()

@@ -12,6 +12,8 @@ from loki_py.storage.deferred import ForwardingStore
 REPEATS_MAX = 200
 """How often the last failed read is repeated for the status."""
 
+Observer = Callable[[str, Iterator[str]], Iterator[str]]
+
 
 class WatchedStore(ForwardingStore):
     """An `ObjectStore` that remembers the last read that failed. Thread-safe.
@@ -27,9 +29,7 @@ class WatchedStore(ForwardingStore):
         self._store = store
         self._failed: Callable[[], object] | None = None
         self._repeats_left = 0
-        self.observe: Callable[[str, Iterator[str]], Iterator[str]] = lambda _, keys: (
-            keys
-        )
+        self.observe: Observer = lambda _, keys: keys
 
     @property
     def has_slow_reads(self) -> bool:

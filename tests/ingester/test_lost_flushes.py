@@ -3,7 +3,7 @@
 from collections import Counter
 
 import pytest
-from fakes.compactors import CANCEL, DAY, HOUR, World
+from fakes.compactors import CANCEL, DAY, DELAY, HOUR, World
 from fakes.ingester_rig import SECOND, IngesterRig
 from fakes.ingesters import group_of
 from fakes.memory_store import MemoryStore
@@ -48,7 +48,7 @@ def world(tmp_path):
 def rig(tmp_path, world):
     made = IngesterRig(tmp_path, unordered_window_ns=0)
     made.store, made.clock, made.overrides = world.store, world.clock, world
-    made.settings = {"removals": Removals(cancel_ns=CANCEL)}
+    made.settings = {"removals": Removals(hiding_ns=CANCEL + DELAY)}
     return made
 
 
@@ -253,11 +253,12 @@ async def test_flush_is_uploaded_only_once_while_deleting_fails(rig, world):
     assert world.lines_on_disk() == await lines_of(world) == ["a"]
 
 
-async def test_lines_of_a_request_that_can_be_cancelled_come_back(rig, world):
+@pytest.mark.parametrize("overdue_ns", [-SECOND, DELAY - SECOND])
+async def test_lines_that_a_request_only_hides_come_back(rig, world, overdue_ns):
     async with rig.ingester() as ingester:
         lose(rig, await flush(rig, ingester, "a"))
     world.delete('{app="a"}')
-    world.clock.advance(-SECOND)
+    world.clock.advance(overdue_ns)
 
     await check_after_restart(rig)
 
@@ -268,6 +269,7 @@ async def test_index_file_of_a_lost_pack_goes_if_all_its_lines_are_deleted(rig, 
     async with rig.ingester() as ingester:
         lose(rig, await flush(rig, ingester, "a"), "/packs/")
     world.delete('{app="a"}')
+    world.clock.advance(DELAY)
 
     await check_after_restart(rig)
 
