@@ -11,6 +11,7 @@ from loki_py.errors import CorruptData, QueryInvalid, UnknownVersion, Validation
 from loki_py.logql import ast
 from loki_py.logql.parser import parse_log_query
 from loki_py.logql.row_test import row_test_of
+from loki_py.logql.traits import is_repeatable
 from loki_py.model.tombstones import Tombstone
 
 VERSION = 1
@@ -116,4 +117,5 @@ def tombstone_of(request: DeleteRequest) -> Tombstone:
         filter="" if passes is None else request.query,
         passes=passes,
         id=request.id,
+        is_repeatable=is_repeatable(query),
     )

@@ -39,6 +39,7 @@ class Tombstone:
             checks compare this text instead of `passes`.
         passes: the filter as a function; None if there is no filter.
         id: the id of the delete request.
+        is_repeatable: whether `passes` gives the same result at any time.
     """
 
     matchers: tuple[Matcher, ...]
@@ -47,6 +48,7 @@ class Tombstone:
     filter: str = ""
     passes: RowTest | None = field(default=None, compare=False, repr=False)
     id: str = field(default="", compare=False, repr=False)
+    is_repeatable: bool = field(default=True, compare=False, repr=False)
 
     def __post_init__(self) -> None:
         assert bool(self.filter) == (self.passes is not None)

@@ -29,6 +29,7 @@ from loki_py.logql import ast
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import Leaf, LogPlan, MetricPlan, Plan
 from loki_py.logql.query_spec import LeafSpec, QuerySpec
+from loki_py.logql.traits import differences_from_loki, is_repeatable
 from loki_py.model.label_policy import LabelPolicy
 from loki_py.model.matchers import Conditions
 from loki_py.model.results import Data, Matrix, Result, Streams, Vector
@@ -186,7 +187,7 @@ class Querier:
             forward=not request.newest_first,
             interval_ns=request.interval_ns,
             categorize=request.categorized,
-            afresh=request.afresh,
+            afresh=request.afresh or not is_repeatable(expr),
         )
         return _Query(spec, expr, request.tags, is_too_old=span is None)
 
@@ -215,9 +216,8 @@ class Querier:
             end_ns=request.time_ns,
             now_ns=self._clock.now_ns(),
         )
-        query = _Query(
-            spec, expr, request.tags, is_too_old=span is None, shared=request.shared
-        )
+        shared = request.shared if is_repeatable(expr) else None
+        query = _Query(spec, expr, request.tags, is_too_old=span is None, shared=shared)
         return await self._response(tenant, query, explain=request.explain)
 
     async def labels(
@@ -377,7 +377,7 @@ class Querier:
         cost = replace(
             cost, rows_matched=result.rows_matched, rows_returned=_rows_of(result.data)
         )
-        return QueryResponse(result, cost, warnings)
+        return QueryResponse(result, cost, warnings + differences_from_loki(query.expr))
 
     async def _evaluate(
         self, query: "_Query", context: QueryContext

@@ -79,7 +79,8 @@ class Version:
     def changed_from_ns(self, earlier: "Version") -> int:
         """Return the timestamp before which the entries are those of `earlier`."""
         start_ns = self.since.start_ns
-        if self.requests != earlier.requests:
+        is_repeatable = all(each.is_repeatable for each in self.requests)
+        if self.requests != earlier.requests or not is_repeatable:
             return start_ns
         moved = set[tuple[str, tuple[int, int]]]()
         if self.packs is not earlier.packs:

@@ -9,6 +9,7 @@ from fakes.ingester_rig import IngesterRig
 from fakes.ingesters import batch_of, group_of
 
 from loki_py.config.limits import Limits, StaticOverrides
+from loki_py.deletion.requests import DeleteRequest, tombstone_of
 from loki_py.errors import LimitExceeded
 from loki_py.logql.parser import parse_selector
 from loki_py.model.matchers import AnyOf
@@ -259,3 +260,52 @@ async def test_large_result_is_not_remembered(store, monkeypatch):
     monkeypatch.setattr(refreshes, "VALUE_BYTES_MAX", 100)
 
     assert [await store.reuses(ALL) for _ in range(2)] == [False, False]
+
+
+@pytest.mark.parametrize("form", ["{}", "sum(count_over_time({}[10s]))"])
+@pytest.mark.parametrize(
+    ("stage", "is_reused"),
+    [
+        ("label_format at=`{{ unixEpoch now }}`", False),
+        ("line_format `{{ if .app }}{{ now.Year }}{{ end }}`", False),
+        ('line_format `{{ define "t" }}{{ now }}{{ end }}{{ template "t" }}`', False),
+        ("line_format `now {{ .now }}` | logfmt | drop n | decolorize", True),
+    ],
+)
+async def test_no_cache_keeps_what_depends_on_the_clock(store, form, stage, is_reused):
+    await store.ingester.flush()
+    text = form.format(f"{ALL} | {stage}")
+
+    first, second = [(await store.query(text)).cost.read for _ in range(2)]
+
+    assert (second.reused_ns > 0) == is_reused
+    assert (first.results_stored > 0) == (is_reused and form != "{}")
+
+
+async def test_no_cache_is_used_under_a_delete_request_that_reads_the_clock(store):
+    await store.ingester.flush()
+    query = ALL + " | label_format at=`{{ unixEpoch now }}` | at < 0"
+    times = {"start_ns": 0, "end_ns": store.clock.now_ns(), "created_ns": 0}
+    request = DeleteRequest(id="0" * 8, query=query, **times)
+    store.tombstones = Tombstones((tombstone_of(request),))
+    await store.query(COUNT)
+
+    read = await store.refreshed(COUNT)
+
+    assert (read.reused_ns, read.results_found) == (0, 0)
+
+
+@pytest.mark.parametrize(
+    ("text", "warns"),
+    [
+        (ALL + ' | logfmt | route=~""', True),
+        (f'rate({ALL} | n > 1 or (a="b" and route=~``) | route=~"" [1m])', True),
+        (f'1 + sum_over_time({ALL} | logfmt | unwrap n | route=~"" [1m])', True),
+        ('{app="a", route=~""} |~ "" | route="" | route=~".*"', False),
+    ],
+)
+async def test_every_refresh_warns_of_an_empty_regexp_for_a_label(store, text, warns):
+    for _ in range(2):
+        warnings = (await store.query(text)).warnings
+
+        assert ['write route=~".*"' in each for each in warnings] == [True] * warns

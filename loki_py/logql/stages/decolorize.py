@@ -31,6 +31,7 @@ DECOLORIZE = StageKind(
     decolorize,
     lambda _: Effects(
         reads_labels=NO_NAMES,
+        is_repeatable=True,
         writes_labels=Writes.NOTHING,
         alters_labels=False,
         drops_rows=False,

@@ -57,6 +57,7 @@ def _matching(target: ast.LabelTarget) -> Callable[[Frame], Mask]:
 def _effects_of(stage: ast.Drop | ast.Keep) -> Effects:
     return Effects(
         reads_labels=frozenset(each.name for each in stage.targets if each.matcher),
+        is_repeatable=True,
         reads_entry=False,
         writes_line=Writes.NOTHING,
         writes_labels=Writes.NOTHING,

@@ -150,6 +150,7 @@ def rows_with_all(frame: Frame, names: Collection[str] | None) -> Mask | None:
 
 PARSER_EFFECTS = Effects(
     reads_labels=NO_NAMES,
+    is_repeatable=True,
     writes_line=Writes.NOTHING,
     writes_labels=Writes.PARTS_OF_LINE,
     alters_labels=False,

@@ -141,6 +141,7 @@ class FrameTemplate:
     Attributes:
         reads: the labels that it reads; None if that is not known.
         reads_entry: whether it reads the line or the timestamp.
+        reads_clock: whether it calls `now`.
     """
 
     def __init__(self, source: str, *, name: str) -> None:
@@ -148,6 +149,8 @@ class FrameTemplate:
         self._whole = TemplatePart.of(*self._tree.body)
         self.reads = self._whole.names
         self.reads_entry = bool(self._whole.functions & _ENTRY_FUNCTIONS)
+        bodies = self._tree.body, *self._tree.definitions.values()
+        self.reads_clock = any("now" in TemplatePart.of(*b).functions for b in bodies)
         self._parts = [self._whole]
         parts = [TemplatePart.of(node) for node in self._tree.body]
         if len(parts) > 1 and all(part.is_independent for part in parts):
@@ -301,8 +304,10 @@ def _set_failures(frame: Frame, rendered: Rendered) -> None:
 
 
 def _line_effects(stage: ast.LineFormat) -> Effects:
+    template = _template_of(stage.template, name=LINE)
     return Effects(
-        reads_labels=_template_of(stage.template, name=LINE).reads,
+        reads_labels=template.reads,
+        is_repeatable=not template.reads_clock,
         writes_labels=Writes.NOTHING,
         alters_labels=False,
         drops_rows=False,
@@ -311,7 +316,7 @@ def _line_effects(stage: ast.LineFormat) -> Effects:
 
 def _label_effects(stage: ast.LabelFormat) -> Effects:
     names: Names = NO_NAMES
-    reads_entry = False
+    reads_entry = reads_clock = False
     for one in stage.assignments:
         if isinstance(one, ast.LabelRename):
             names = union(names, frozenset({one.source}))
@@ -319,9 +324,11 @@ def _label_effects(stage: ast.LabelFormat) -> Effects:
             template = _template_of(one.template, name=LABEL)
             names = union(names, template.reads)
             reads_entry |= template.reads_entry
+            reads_clock |= template.reads_clock
     return Effects(
         reads_labels=names,
         reads_entry=reads_entry,
+        is_repeatable=not reads_clock,
         writes_line=Writes.NOTHING,
         drops_rows=False,
         names_its_labels=True,

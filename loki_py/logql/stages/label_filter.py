@@ -176,6 +176,7 @@ LABEL_FILTER = StageKind(
     label_filter,
     lambda stage: Effects(
         reads_labels=names_of(stage.filter, with_error=True),
+        is_repeatable=True,
         reads_entry=False,
         writes_line=Writes.NOTHING,
         writes_labels=Writes.NOTHING,

@@ -75,6 +75,7 @@ LINE_FILTER = StageKind(
     line_filter,
     lambda _: Effects(
         reads_labels=NO_NAMES,
+        is_repeatable=True,
         writes_line=Writes.NOTHING,
         writes_labels=Writes.NOTHING,
         alters_labels=False,

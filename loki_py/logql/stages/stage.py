@@ -83,6 +83,8 @@ class Effects:
         alters_labels: whether it may change or remove a label that is already set.
         drops_rows: whether it filters rows; applying `Hints.filters` does not count.
         is_slow: whether it may take long per line, so that batches must be small.
+        is_repeatable: whether it treats an entry the same at any time, so that results
+            may be cached. A template that calls `now` does not.
         names_its_labels: whether the query names every label that it writes. If not,
             batches are small, because lines may have thousands of fields.
         keeps_only: the only labels that remain after it.
@@ -99,6 +101,7 @@ class Effects:
     alters_labels: bool = True
     drops_rows: bool = True
     is_slow: bool = True
+    is_repeatable: bool = False
     names_its_labels: bool = False
     keeps_only: Names = None
     always_drops: frozenset[str] = NO_NAMES

@@ -398,6 +398,8 @@ class Planner:
         key = " ".join([key, *(each.key for each in self._found.restrictions)])
         if not task.tombstones:
             return key
+        if not all(each.is_repeatable for each in active.requests):
+            return ""
         return f"{key} {active.requests!r}" if active.retention == FOR_EVER else ""
 
 
