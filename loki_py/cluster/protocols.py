@@ -233,7 +233,7 @@ class Arrivals:
     Attributes:
         batches: entries in the order in which they became durable.
         dropped: entries that did not fit in the buffer, without their lines. If many
-            were dropped, only some are listed.
+            were dropped, only the first of each selector are listed.
         dropped_count: the total number of dropped entries.
     """
 

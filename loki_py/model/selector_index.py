@@ -1,13 +1,16 @@
 """Find which of many selectors match a stream, for selectors that come and go. Pure."""
 
-from collections.abc import Iterable, Sequence
-from itertools import count
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain, count
 from operator import attrgetter
 from typing import TypeAlias
+
+import numpy as np
 
 from loki_py.model.label_policy import matchers_in
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Condition, MatchType, selects
+from loki_py.model.results import Mask
 from loki_py.model.value_matching import literals_of
 
 STREAMS_MAX = 200_000
@@ -60,6 +63,16 @@ class SelectorIndex:
             self._tested(labels, highest) if known is None else known
             for labels, known in zip(streams, found, strict=True)
         ]
+
+    def masks(self, streams: Sequence[LabelSet]) -> Iterator[tuple[int, Mask]]:
+        """Yield the number of each selector that matches some streams, with these."""
+        matches = self.matches(streams)
+        numbers = np.fromiter(chain.from_iterable(matches), np.int64)
+        positions = np.arange(len(matches)).repeat([*map(len, matches)])
+        for number in sorted({*chain.from_iterable(matches)}):
+            mask = np.zeros(len(matches), np.bool_)
+            mask[positions[numbers == number]] = True
+            yield number, mask
 
     def _tested(self, labels: LabelSet, highest: int) -> Matches:
         tested, earlier = self._earlier.get(labels.text, (0, ()))

@@ -195,6 +195,37 @@ async def test_entries_are_dropped_and_counted_when_a_tails_queue_is_full(monkey
     assert await rows_of(tail) == [(A, 6, "z")]
 
 
+@pytest.mark.parametrize("limit", ["QUEUE_BYTES_MAX", "QUEUES_BYTES_MAX"])
+@pytest.mark.parametrize("busy", [APP_NOT_A, (Matcher("app", MatchType.REGEXP, ".+"),)])
+async def test_busy_selector_takes_no_room_from_a_quiet_one(monkeypatch, limit, busy):
+    monkeypatch.setattr(module, limit, 10_000)
+    monkeypatch.setattr(module, "NOTED_BYTES_MAX", 0)
+    bench = TailBench()
+    beside, alone = bench.follow(APP_A, busy), bench.follow(APP_A)
+
+    for at in range(30):
+        bench.publish((B, at, "x" * 3_000), (A, at, "quiet"))
+
+    assert bench.tails.queued_bytes < 20_000
+    for tail in (beside, alone):
+        assert [at for s, at, _ in await rows_of(tail) if s == A] == [*range(30)]
+
+
+async def test_dropped_entries_are_listed_for_each_selector(monkeypatch):
+    monkeypatch.setattr(module, "QUEUE_BYTES_MAX", 1)
+    monkeypatch.setattr(module, "NOTED_BYTES_MAX", 0)
+    monkeypatch.setattr(entry_queue, "DROPPED_ROWS_MAX", 2)
+    bench = TailBench()
+    tail = bench.follow(APP_A, APP_NOT_A)
+
+    for at, labels in enumerate([B] * 5 + [A] * 2):
+        bench.publish((labels, at, "x"))
+
+    arrivals = await tail.arrivals()
+    assert arrivals.dropped_count == 5
+    assert [t for b in arrivals.dropped for t in b.timestamp_ns.tolist()] == [1, 2, 6]
+
+
 async def test_empty_queue_accepts_a_batch_larger_than_its_limit(monkeypatch):
     monkeypatch.setattr(module, "QUEUE_BYTES_MAX", 10)
     bench = TailBench()

@@ -360,6 +360,20 @@ async def test_slow_reader_loses_only_its_own_entries(executor, monkeypatch):
     ]
 
 
+async def test_lines_of_other_tails_do_not_fill_a_slow_readers_queue(
+    executor, monkeypatch
+):
+    monkeypatch.setattr(hub, "QUEUE_BYTES_MAX", 3 * hub.SMALL_BYTES_MAX)
+    setup, line = Setup(executor, BACKLOG), "b" * (hub.SMALL_BYTES_MAX // 2)
+
+    async with begun(setup, '{app="api"}', '{app="web"}') as [slow, quick]:
+        for at in range(1, 11):
+            setup.feed.send(entries((API, at, "a"), (WEB, at, line)))
+            await rows_of(quick)
+
+        assert len(await rows_of(slow)) == 10
+
+
 async def test_restricted_tail_does_not_get_what_another_tail_may_see(executor):
     setup = Setup(executor, BACKLOG)
     only_web = {"t": (AnyOf((parse_selector('{app="web"}'),)),)}

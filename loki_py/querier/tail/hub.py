@@ -11,7 +11,6 @@ import asyncio
 from collections.abc import Hashable, Iterator, Sequence
 from contextvars import Context
 from dataclasses import dataclass, field
-from itertools import chain
 
 import numpy as np
 from prometheus_client import Counter
@@ -75,6 +74,11 @@ class Reader:
     has_news: asyncio.Event = field(default_factory=asyncio.Event)
     _queue: EntryQueue[Part] = field(default_factory=EntryQueue)
 
+    @property
+    def may_share(self) -> bool:
+        """Whether other tails' lines can neither slow it down nor fill its queue."""
+        return not self.evaluator.is_slow and self._queue.size_bytes <= SMALL_BYTES_MAX
+
     def take(self) -> EntryQueue[Part]:
         """Return what has arrived since the last call. Raises: Unavailable."""
         if self.error is not None:
@@ -90,8 +94,9 @@ class Reader:
         self.has_news.set()
 
     def drop(self, batch: EntryBatch, streams: Mask) -> None:
-        self._queue.drop(batch.filter(streams.take(batch.stream)))
-        self.has_news.set()
+        if len(own := batch.filter(streams.take(batch.stream))):
+            self._queue.drop(own)
+            self.has_news.set()
 
 
 class TailHub:
@@ -164,12 +169,7 @@ class TailHub:
 
     def _readers_in(self, batch: EntryBatch) -> Iterator[tuple[Reader, Mask]]:
         """Yield the readers that follow some of the batch's streams, with these."""
-        matches = self._index.matches(batch.streams)
-        numbers = np.fromiter(chain.from_iterable(matches), np.int64)
-        positions = np.arange(len(matches)).repeat([*map(len, matches)])
-        for number in sorted({*chain.from_iterable(matches)}):
-            streams = np.zeros(len(matches), np.bool_)
-            streams[positions[numbers == number]] = True
+        for number, streams in self._index.masks(batch.streams):
             for reader in self._readers_of[number]:
                 yield reader, streams
 
@@ -177,8 +177,7 @@ class TailHub:
         alike: dict[Hashable, list[tuple[Reader, Mask]]] = {}
         is_small = batch.held_bytes <= SMALL_BYTES_MAX
         for reader, streams in self._readers_in(batch):
-            # The lines of other tails must not slow a tail down, or make it fail.
-            is_shared = is_small and not reader.evaluator.is_slow
+            is_shared = is_small and reader.may_share
             key = reader.pipeline, is_shared or reader.selector
             alike.setdefault(key, []).append((reader, streams))
         for readers in alike.values():
