@@ -4,12 +4,15 @@ A page begins at the last timestamp of the previous page, because more entries m
 that timestamp; duplicates are dropped.
 """
 
+import re
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterator
 from dataclasses import dataclass, replace
 
 from loki_py.client.answers import CATEGORIZED, Rows, decode_rows
-from loki_py.client.connection import QUERY_RANGE, Connections
+from loki_py.client.connection import QUERY_RANGE, Connections, RequestFailed
+
+_OVER_LIMIT = re.compile(r"max_entries_limit\w* \(\d+ > (\d+)\)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +58,15 @@ def pages(
         if (repeated := boundary.total()) < size:
             wanted = min(wanted, size - repeated)
         page = replace(page, limit=wanted + repeated)
-        rows = fetch(page)
+        try:
+            rows = fetch(page)
+        except RequestFailed as error:
+            # The rest of the timestamp may still fit the limit that the store names.
+            named = _OVER_LIMIT.search(str(error))
+            if not (named and 0 < repeated < int(named[1])):
+                raise
+            page = replace(page, limit=int(named[1]))
+            rows = fetch(page)
         fresh = _without(rows, boundary)
         if fresh.lines or rows.warnings:
             yield fresh

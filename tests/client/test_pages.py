@@ -3,7 +3,10 @@
 import pytest
 
 from loki_py.client.answers import Rows
+from loki_py.client.connection import RequestFailed
 from loki_py.client.paging import Page, pages
+from loki_py.config.limits import Limits
+from loki_py.querier.limits import QueryLimitExceeded, check_entries
 
 
 class FakeStore:
@@ -109,3 +112,28 @@ def test_paging_stops_after_a_page_that_is_not_full():
     store.rows(batch=100)
 
     assert len(store.requests) == 1
+
+
+class LimitedStore(FakeStore):
+    def fetch(self, page):
+        try:
+            check_entries(Limits.model_construct(query_entries_max=10), page.limit)
+        except QueryLimitExceeded as error:
+            raise RequestFailed(str(error), status=400) from None
+        return super().fetch(page)
+
+
+@pytest.mark.parametrize("forward", [True, False])
+@pytest.mark.parametrize("batch", range(1, 11))
+def test_timestamp_below_the_stores_limit_fits_any_page_size(batch, forward):
+    for count in range(10):
+        store = LimitedStore([1, 2, 3, *[5, 6] * count, 8])
+
+        rows = store.rows(batch=batch, forward=forward)
+
+        assert len(set(rows)) == len(rows) == len(store.entries)
+
+
+def test_timestamp_beyond_the_stores_limit_is_an_error():
+    with pytest.raises(RequestFailed, match="max entries limit"):
+        LimitedStore([5] * 11).rows(batch=6)
