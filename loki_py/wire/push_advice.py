@@ -28,7 +28,15 @@ _BINARY = re.compile(rb"[\x00-\x08\x0e-\x1a\x1c-\x1f]")
 _RECORD = re.compile(rb'(?:\xef\xbb\xbf)?\s*(?:\[\s*)?\{\s*"')
 _FILE_NAME = re.compile(rb"@?[\w./-]+\.(?:json|jsonl|gz|pb)")
 _MULTIPART = re.compile(rb"--.*\r\nContent-Disposition:", re.IGNORECASE)
-_ENTRIES = re.compile(rb'"(?!streams")(\w{1,40})"\s*:\s*\[\s*[\[{]')
+_ENTRIES = re.compile(
+    rb"""(?=
+        "(?i:values|entries)" \s*:\s* \[\s* [\[{]
+      | "\w{1,40}" \s*:\s* \[\s* (?: \[\s*"?\d+"?\s*,\s*" | \{\s*"(?:ts|line)" )
+    ) "(?!streams")(\w+)""",
+    re.VERBOSE,
+)
+"""A key whose name or first item shows that its array holds entries."""
+
 _OFFSET = re.compile(r"\(byte (\d+)\)")
 _OTLP = re.compile(rb'\s*\{\s*"resource_?(?i:logs|spans|metrics)"')
 

@@ -96,7 +96,7 @@ class _LegacyEntry(msgspec.Struct, gc=False):
 
 class _LegacyStream(msgspec.Struct, gc=False):
     labels: str = ""
-    entries: list[_LegacyEntry] = []
+    entries: list[_LegacyEntry] | msgspec.UnsetType = msgspec.UNSET
 
 
 class _Body(msgspec.Struct):
@@ -170,7 +170,7 @@ class JsonDecoder:
         streams = list(filter(None, given))
         values = [list(filter(None, stream.values or ())) for stream in streams]
         entries = list(chain.from_iterable(values))
-        if streams and not entries:
+        if not entries and any(stream.values is None for stream in streams):
             check_no_entries(body, is_legacy=False)
         return EntryBatch(
             self._labels_of(given, reserve),
@@ -235,9 +235,9 @@ class JsonDecoder:
         reserve(_parsed_bytes(body))
         body = _LEGACY_KEYS.sub(lambda found: found[0].lower(), body)
         streams = self._legacy.decode(body).streams
-        values = [stream.entries for stream in streams]
+        values = [stream.entries or [] for stream in streams]
         entries = list(chain.from_iterable(values))
-        if streams and not entries:
+        if not entries and any(stream.entries is msgspec.UNSET for stream in streams):
             check_no_entries(body, is_legacy=True)
         return EntryBatch(
             self._cache.get_all(

@@ -81,6 +81,30 @@ def test_body_of_another_form_is_named(body, advice):
     assert advice in advice_on(body)
 
 
+@pytest.mark.parametrize("legacy", [False, True])
+@pytest.mark.parametrize(
+    "rest",
+    [
+        {"values": [], "entries": [], "extra": [["1", "x"]]},
+        {"values": None, "tags": [{"name": "x"}]},
+        {"pairs": [["a", "b"]], "ranges": [[1, 2]]},
+    ],
+)
+def test_empty_push_may_have_arrays_under_unknown_keys(rest, legacy):
+    stream = {"stream": {"a": "b"}, "labels": '{a="b"}', **rest}
+    body = json.dumps({"streams": [stream], **rest}).encode()
+
+    push = PushDecoder().decode(
+        body,
+        content_type=JSON,
+        content_encoding="",
+        decoded_bytes_max=999,
+        legacy=legacy,
+    )
+
+    assert len(push.batch) == 0
+
+
 @pytest.mark.parametrize(
     ("body", "content_type", "encoding", "advice"),
     [
