@@ -1,6 +1,7 @@
 """Add the metrics of workers to those of the main process. Pure.
 
 Counters and histograms add up, and keep what a worker had reported before it ended.
+A series was created when the first process created it.
 Most gauges describe the whole store already, and are those of the main process.
 """
 
@@ -24,7 +25,7 @@ ADDED_GAUGES = frozenset({
 COUNTING_GAUGES = frozenset({"loki_cache_fetched_keys", "loki_cache_hits"})
 """Counters that are gauges only to have Loki's names."""
 
-RETAINED_MAX = 100_000
+RETAINED_MAX = 200_000
 """With more series of one metric from ended workers, their counts are forgotten."""
 
 _Series: TypeAlias = tuple[str, tuple[tuple[str, str], ...]]
@@ -35,11 +36,7 @@ Samples: TypeAlias = dict[str, dict[_Series, float]]
 def samples_of(registry: CollectorRegistry) -> Samples:
     """Return what a worker adds."""
     return {
-        metric.name: {
-            series: value
-            for series, value in _values_of(metric).items()
-            if series[0] != f"{metric.name}_created"
-        }
+        metric.name: _values_of(metric)
         for metric in registry.collect()
         if metric.type in {"counter", "histogram"}
         or metric.name in ADDED_GAUGES | COUNTING_GAUGES
@@ -78,5 +75,8 @@ def _sum_of(
 ) -> dict[_Series, float]:
     for samples in others:
         for series, value in samples.get(name, {}).items():
-            values[series] = values.get(series, 0) + value
+            if series[0] == f"{name}_created":
+                values[series] = min(values.get(series, value), value)
+            else:
+                values[series] = values.get(series, 0) + value
     return values

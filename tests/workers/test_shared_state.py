@@ -102,6 +102,21 @@ def test_counters_include_ended_workers_and_only_some_gauges_add_up():
     }
 
 
+def test_series_of_workers_only_has_the_earliest_time_of_creation():
+    main, first, second = (CollectorRegistry() for _ in range(3))
+    Counter("lines", "", ["a"], registry=main)
+    for registry in (first, second):
+        Counter("lines", "", ["a"], registry=registry).labels("b").inc()
+
+    others = [samples_of(second), with_ended({}, samples_of(first))]
+    [metric] = Totals([*main.collect()], others).collect()
+
+    assert {each.name: each.value for each in metric.samples} == {
+        "lines_total": 2,
+        "lines_created": first.get_sample_value("lines_created", {"a": "b"}),
+    }
+
+
 @pytest.mark.parametrize(
     ("cores", "gib", "workers", "threads", "queries"),
     [
