@@ -29,6 +29,9 @@ LOKIS_DEFAULTS: Mapping[str, str] = {
 
 LINES_LISTED_MAX = 10
 
+ESCAPES_KEY = "config.expand-env"
+"""Its note is always logged, because escapes may have changed a password."""
+
 _ESCAPES = r"$$, \\ and \/"
 _log = logger_of("settings")
 
@@ -115,7 +118,7 @@ def _in_either_reading(
             ) from None
         remark = "are kept, unlike in Loki, because only then is the file valid"
     remark = f"{_ESCAPES} (line {', '.join(lines[:LINES_LISTED_MAX])}) {remark}"
-    return config, [*notes, ("config.expand-env", remark)]
+    return config, [*notes, (ESCAPES_KEY, remark)]
 
 
 def _check_selectors(config: Config) -> None:
@@ -128,7 +131,12 @@ def _check_selectors(config: Config) -> None:
 def start_logs(config: Config, notes: Notes) -> LogLevel:
     level = configure_logs(config.server.log_level, log_format=config.server.log_format)
     for key, instead in notes:
-        _log.warning("note on a setting", key=key, instead=instead)
+        _log.warning(
+            "note on a setting",
+            key=key,
+            instead=instead,
+            at_any_level=key == ESCAPES_KEY,
+        )
     return level
 
 

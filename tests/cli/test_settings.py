@@ -1,9 +1,11 @@
 """Readings of a file that depend on the disk, or on what earlier releases accepted."""
 
 import os
+import subprocess
 
 import pytest
 
+from launcher.member import PROGRAM
 from loki_py.cli.settings import read_config
 from loki_py.errors import ConfigInvalid
 
@@ -110,6 +112,21 @@ def test_escapes_are_kept_only_if_the_file_is_invalid_otherwise(read, written, r
     assert config.limits.is_reread
     assert "(line 4)" in notes["config.expand-env"]
     assert remark in notes["config.expand-env"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("command", [["serve", "--verify-config"], ["verify"]])
+def test_escapes_are_reported_at_any_log_level(tmp_path, command):
+    (tmp_path / "loki.yaml").write_text(
+        "server: {log_level: error}\n"
+        "ruler: {alertmanager_client: {basic_auth_password: pa$$w0rd}}"
+    )
+    arguments = PROGRAM, *command, "--config=loki.yaml", "--config.expand-env"
+
+    done = subprocess.run(arguments, cwd=tmp_path, capture_output=True, text=True)
+
+    assert "(line 2) are one character each" in done.stderr
+    assert "w0rd" not in done.stderr
 
 
 def test_error_under_both_readings_mentions_the_escapes(read):

@@ -33,6 +33,8 @@ _LEVEL_OF_METHOD = {
 class LogLevel:
     """The level below which events are dropped; may be changed while running.
 
+    An event with `at_any_level=True` is never dropped.
+
     Attributes:
         counts: the events that were not dropped, by level.
     """
@@ -52,7 +54,8 @@ class LogLevel:
     def __call__(self, _logger: Any, method: str, event: EventDict) -> EventDict:
         """Add the level to an event, or drop the event (a structlog processor)."""
         level = event["level"] = _LEVEL_OF_METHOD.get(method, method)
-        if LEVELS[level] < LEVELS[self.name] and event.get("component") != AUDIT:
+        is_kept = event.pop("at_any_level", False) or event.get("component") == AUDIT
+        if LEVELS[level] < LEVELS[self.name] and not is_kept:
             raise structlog.DropEvent
         self.counts[level] += 1
         return event

@@ -127,11 +127,11 @@ def settings_of(
         if scheme not in _BUCKET_KEYS or not name:
             raise typer.BadParameter("the bucket is not an s3://, az:// or gs:// URL")
         shortcuts |= {_BUCKET_KEYS[scheme]: name, "common.storage.prefix": prefix}
-    settings, _ = reading.read_config(
+    settings, notes = reading.read_config(
         config, shortcuts, (), assignments or (), expand_env=expand_env
     )
     remote = settings.common.storage.remote
     if bucket and not (remote and bucket.startswith(remote.address)):
         raise typer.BadParameter("the configuration chooses another kind of store")
-    reading.start_logs(settings, ())
+    reading.start_logs(settings, [n for n in notes if n[0] == reading.ESCAPES_KEY])
     return settings
