@@ -59,7 +59,7 @@ again costs about as much as using the cache."""
 RESULT_AGE_S_MAX = 86_400
 """The maximum age of a cached result; after that, the fragment is read again."""
 
-RESULTS_VERSION = 3
+RESULTS_VERSION = 4
 """Increase this if LogQL's results or the stored format change."""
 
 OBJECT_BYTES, KEY_BYTES = 1_024, 48

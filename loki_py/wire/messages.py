@@ -37,11 +37,13 @@ VERSION = 1
 _HEAD = struct.Struct("<2sHI")
 _ENCODER = msgspec.json.Encoder()
 
-PLANS = "2"
+PLANS = "3"
 """The version of the query plans and partial results that processes exchange.
 
 It must change whenever the meaning of a plan or of a partial result changes.
 Peers with the same version can evaluate queries for each other."""
+
+_UNSTATED_PLANS = "2"
 
 Header = TypeVar("Header", bound=msgspec.Struct)
 
@@ -256,12 +258,13 @@ class MapRequest(msgspec.Struct):
 
 
 class PacksRequest(msgspec.Struct):
-    """Evaluate a leaf over some packs."""
+    """Evaluate a leaf over some packs; `evaluates` is the sender's `PLANS`."""
 
     tenant: str
     packs: list[str]
     question: LeafDesc
     restrictions: Restrictions = ()
+    evaluates: str = _UNSTATED_PLANS
 
 
 class ColumnDesc(msgspec.Struct):
@@ -306,11 +309,13 @@ class SamplesHeader(msgspec.Struct, tag="samples"):
 class MapResponse(msgspec.Struct):
     """Partial results, in order. Payload: their columns.
 
-    Only the last message of a response has `stats`.
+    Only the last message of a response has `stats`. One with partial results has the
+    sender's `PLANS` in `evaluates`.
     """
 
     partials: list[RowsHeader | SamplesHeader]
     stats: dict[str, int] = {}
+    evaluates: str = _UNSTATED_PLANS
 
 
 class ReleaseRequest(msgspec.Struct, omit_defaults=True):

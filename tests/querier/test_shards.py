@@ -8,12 +8,21 @@ from types import SimpleNamespace
 import pytest
 
 from loki_py.base.runtime.clock import ManualClock
+from loki_py.cluster.replicas.partials import decoded_partials
 from loki_py.config.limits import Limits
-from loki_py.errors import LimitExceeded
+from loki_py.errors import LimitExceeded, Unavailable
 from loki_py.logql.query_spec import LeafSpec, QuerySpec
 from loki_py.querier.context import QueryContext
+from loki_py.querier.exec.served import ShardCalls
 from loki_py.querier.exec.shards import QueryShards
 from loki_py.querier.plan.shards import SHARD_LOAD_MAX, shards_of
+from loki_py.scan.spec import ReadStats
+from loki_py.wire.messages import (
+    MapResponse,
+    PacksRequest,
+    SamplesHeader,
+    encode_message,
+)
 
 PACKS = [SimpleNamespace(origin=f"t/packs/{n}", line_bytes=100) for n in range(30)]
 
@@ -102,3 +111,12 @@ async def test_shard_of_a_querier_without_memory_is_scanned_here():
 
     assert refused
     assert sorted(scanned) == sorted(packs)
+
+
+def test_shards_are_not_exchanged_with_a_release_that_has_other_plans():
+    response = encode_message(MapResponse([SamplesHeader([], 0, [], 0, "")]))
+
+    with pytest.raises(Unavailable, match="plans of version 2"):
+        decoded_partials([response], (), ReadStats())
+    with pytest.raises(Unavailable, match="plans of version 2"):
+        ShardCalls(None, None).map_packs(PacksRequest("t", [], None), b"")

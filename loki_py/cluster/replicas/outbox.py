@@ -16,7 +16,7 @@ from loki_py.cluster.replicas.partials import (
 )
 from loki_py.errors import Unavailable
 from loki_py.scan.spec import ReadStats
-from loki_py.wire.messages import MapResponse, encode_message
+from loki_py.wire.messages import PLANS, MapResponse, encode_message
 
 MESSAGE_BYTES = 1 << 20
 """Collected partial results are sent as one message once they exceed this size."""
@@ -76,7 +76,8 @@ class Outbox:
 
     def cut(self, stats: dict[str, int]) -> bytes:
         """Return a message with all results added since the previous message."""
-        message = encode_message(MapResponse(self._partials, stats), self._payload)
+        header = MapResponse(self._partials, stats, PLANS)
+        message = encode_message(header, self._payload)
         self._partials, self._payload, self._payload_bytes = [], [], 0
         return message
 

@@ -18,6 +18,7 @@ from loki_py.base.encoding.typed_json import converted
 from loki_py.errors import (
     CorruptData,
     QueryInvalid,
+    Unavailable,
 )
 from loki_py.logql.exec.log_leaf import LogPartial
 from loki_py.logql.exec.range_leaf import RangePartial
@@ -26,6 +27,7 @@ from loki_py.logql.query_spec import LeafSpec, QuerySpec
 from loki_py.model.labels import LabelSet
 from loki_py.scan.spec import ReadStats, Skipped
 from loki_py.wire.messages import (
+    PLANS,
     ColumnDesc,
     LeafDesc,
     MapResponse,
@@ -90,9 +92,17 @@ def decoded_partials(
     partials: list[Partial] = []
     for data in fetched:
         response, payload = decode_message(data, MapResponse)
+        if response.partials:
+            check_plans(response.evaluates)
         partials += decode_partials(response, payload, streams)
         stats.add(counts_of(ReadStats, response.stats))
     return partials
+
+
+def check_plans(version: str) -> None:
+    """Raise Unavailable unless a peer's partial results mean the same as ours."""
+    if version != PLANS:
+        raise Unavailable(f"the peer has plans of version {version}, not {PLANS}")
 
 
 def counts_of(kind: type[Counts], desc: dict[str, int]) -> Counts:

@@ -94,6 +94,33 @@ COUNT = Reduction(lambda values, _, __: (_ones(values),), _sums, _added)
 SUM = Reduction(lambda values, _, __: (_ones(values), values), _sums, _added)
 
 
+def _mean_fold(group: Ints, count: int, fields: Fields) -> Fields:
+    common = np.zeros(count)
+    common[group] = fields[2]
+    common[group[common[group] != fields[2]]] = np.nan
+    return *_sums(group, count, fields[:2]), common
+
+
+def _mean_combined(a: Fields, b: Fields) -> Fields:
+    both = np.where(a[2] == b[2], a[2], np.nan)
+    common = np.where(a[0] == 0, b[2], np.where(b[0] == 0, a[2], both))
+    return *_added(a[:2], b[:2]), common
+
+
+def _mean_of(state: Fields, _range_s: float) -> Floats:
+    count, total, common = state
+    return np.where(np.isnan(common), total / count, common + 0.0)  # never -0
+
+
+MEAN = Reduction(
+    lambda values, _, __: (_ones(values), values, values), _mean_fold, _mean_combined
+)
+"""The count, the sum, and the value that all samples have, or else NaN.
+
+The sum is rounded: a seventh of seven times 0.7 would be above 0.7.
+"""
+
+
 def _extreme(ufunc: np.ufunc) -> Reduction:
     """Return the reduction by np.fmin or np.fmax; NaN only if all values are NaN."""
 
@@ -202,7 +229,7 @@ class SampleFunction:
 _COUNT = SampleFunction(COUNT, lambda state, _: state[0])
 _TOTAL = SampleFunction(SUM, lambda state, _: state[1])
 _PER_SECOND = SampleFunction(SUM, lambda state, seconds: state[1] / seconds)
-_MEAN = SampleFunction(SUM, lambda state, _: state[1] / state[0])
+_MEAN = SampleFunction(MEAN, _mean_of)
 _LEAST = SampleFunction(MIN, lambda state, _: state[1])
 _GREATEST = SampleFunction(MAX, lambda state, _: state[1])
 _VARIANCE = SampleFunction(MOMENTS, lambda state, _: state[2] / state[0])

@@ -109,8 +109,9 @@ def _places(quantile: float, counts: Ints) -> tuple[Ints, Ints, Floats]:
 
 def _between(below: Floats, above: Floats, weight: Floats) -> Floats:
     with np.errstate(invalid="ignore"):  # Inf times a weight of 0 would warn
-        result: Floats = below * (1 - weight) + above * weight
-    return result
+        result = below * (1 - weight) + above * weight
+    # Rounding must not move the quantile of equal values.
+    return np.where((below == above) & np.isfinite(below), below, result)
 
 
 def distinct_counts(values: Ints, lows: Ints, highs: Ints) -> Floats:

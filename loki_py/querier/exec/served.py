@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 
 from loki_py.base.runtime.scheduler import FairSemaphore
 from loki_py.cluster.replicas.outbox import Take, responses
-from loki_py.cluster.replicas.partials import leaf_spec_of
+from loki_py.cluster.replicas.partials import check_plans, leaf_spec_of
 from loki_py.cluster.replicas.serving import Scoped
 from loki_py.logql.exec.range_leaf import RangePartial, joined
 from loki_py.logql.parser import parse
@@ -173,6 +173,7 @@ class ShardCalls:
 
     def map_packs(self, request: PacksRequest, _: memoryview) -> AsyncIterator[bytes]:
         """Send the partial results of some packs."""
+        check_plans(request.evaluates)
         spec = leaf_spec_of(request.question)
 
         async def evaluate(take: Take) -> ReadStats:

@@ -17,7 +17,7 @@ from loki_py.querier.exec.leaf_run import LeafRun
 from loki_py.querier.plan.planner import Planner
 from loki_py.querier.plan.shards import shards_of
 from loki_py.scan.spec import ReadStats
-from loki_py.wire.messages import PacksRequest
+from loki_py.wire.messages import PLANS, PacksRequest
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +70,7 @@ class QueryShards:
         query, calls = leaf_desc_of(run.leaf.spec), {}
         for name, packs in shards.items():
             keys = sorted(pack.origin for pack in packs)
-            request = PacksRequest(tenant, keys, query, planner.restrictions)
+            request = PacksRequest(tenant, keys, query, planner.restrictions, PLANS)
             call = _fetch_shard(peers[name], request, run)
             calls[name] = asyncio.run_coroutine_threadsafe(call, loop)
         delegated = {pack for packs in shards.values() for pack in packs}
@@ -83,7 +83,8 @@ class QueryShards:
                     messages = run.context.result_of(calls[name])
                     partials = decoded_partials(messages, (), stats)
                 except (Unavailable, CorruptData, LimitExceeded):
-                    # That querier is down or stopping, or lacks the bucket or memory.
+                    # That querier is down, lacks the bucket or memory, or has other
+                    # plans.
                     now_ns = self.clock.monotonic_ns()
                     loop.call_soon_threadsafe(self._suspects.add, name, now_ns)
                     run.scan([], planner.unopened(run.leaf.sorted_packs(packs)))

@@ -137,3 +137,24 @@ def test_series_limit_allows_thousands_of_inner_series_if_the_result_is_small():
 def test_range_query_of_a_constant_returns_one_series():
     """A number has a point at every step."""
     assert points(run_query("2 * 3", ROWS, start=0, end=2)) == {(): {0: 6, 1: 6, 2: 6}}
+
+
+@pytest.mark.parametrize("value", [0.7, 0.1, -2.675, 1e308])
+@pytest.mark.parametrize(
+    "form",
+    [
+        "avg(max_over_time({}))",
+        "avg(avg_over_time({}))",
+        "avg_over_time({}) by (app)",
+        "quantile_over_time(0.95, {}) by (app)",
+    ],
+)
+def test_mean_and_quantile_of_equal_values_are_that_value(form, value):
+    rows = batch(
+        [({"app": "a", "pod": f"{n % 7}"}, 1 + n // 3, f"v={value}") for n in range(90)]
+    )
+    query = form.format('{app="a"} | logfmt | unwrap v [20s]')
+
+    matrix = run_query(query, rows, start=1, end=50, step=1)
+
+    assert set(matrix.value.tolist()) == {value}
