@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
-from itertools import chain, compress
+from itertools import compress
 
 import numpy as np
 import numpy.typing as npt
@@ -22,7 +22,7 @@ from loki_py.index.postings import SELECTIONS_MAX
 from loki_py.index.series import SeriesMask, SeriesSubset, SeriesTable
 from loki_py.model.matchers import Condition, Conditions
 from loki_py.model.stream_list import StreamList
-from loki_py.scan.versions import PackSpans
+from loki_py.scan.versions import NO_SPANS, PackSpans
 
 BATCHES_MAX = 8
 """Maximum number of chunk batches in a table. Beyond it, some are merged, because a
@@ -98,7 +98,8 @@ class _ChunkBatch:
     @cached_property
     def spans(self) -> PackSpans:
         times = totals_of(self.numbers, self.starts[:-1])[[_FROM, _THROUGH]].tolist()
-        return {ref.key: (a, b) for ref, a, b in zip(self.refs, *times, strict=True)}
+        packs = zip((ref.key for ref in self.refs), *times, strict=True)
+        return np.array([[*map(hash, packs)], *times], np.int64)
 
     def totals(self, matchers: tuple[Condition, ...], wanted: SeriesMask) -> _Rows:
         """Return each pack's totals over the wanted series; cached per selector."""
@@ -137,7 +138,7 @@ class _State:
 
     @cached_property
     def spans(self) -> PackSpans:
-        return dict(chain.from_iterable(each.spans.items() for each in self.batches))
+        return np.hstack([NO_SPANS, *(each.spans for each in self.batches)])
 
 
 class ChunkSelection:
@@ -187,7 +188,7 @@ class ChunkSelection:
 
     @property
     def all_spans(self) -> PackSpans:
-        """Those of all packs, selected or not; one object until the table changes."""
+        """Those of all packs, selected or not."""
         return self._state.spans
 
     @cached_property

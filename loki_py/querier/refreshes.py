@@ -178,6 +178,7 @@ class Refresh(ABC, Generic[Value]):
             whole_at_ns=earlier.whole_at_ns if earlier and self.is_narrowed else now_ns,
             lates_ns=(*earlier.lates_ns[-1:], self._late_ns) if earlier else (0,),
         )
+        size_bytes += sum(each.packs.nbytes for each in self._versions)
         self._results.put(
             self._key, new, size_bytes + ENTRY_BYTES + len(self.spec.text)
         )

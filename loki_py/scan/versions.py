@@ -5,11 +5,12 @@ oldest timestamp among the entries that ingesters have received since, and among
 packs that have come or gone.
 """
 
-from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import NamedTuple, TypeAlias
 
 import msgspec
+import numpy as np
+import numpy.typing as npt
 
 from loki_py.model.tombstones import Tombstone
 from loki_py.scan.scopes import END_NS, FIRST_NS
@@ -17,8 +18,17 @@ from loki_py.scan.scopes import END_NS, FIRST_NS
 UNKNOWN_NS = FIRST_NS
 """The time from which entries have changed, according to a source that cannot tell."""
 
-PackSpans: TypeAlias = Mapping[str, tuple[int, int]]
-"""The first and the last timestamp of each pack, by key."""
+PackSpans: TypeAlias = npt.NDArray[np.int64]
+"""A column for each pack: a hash that identifies it, its first and last timestamp."""
+
+_ID, _FIRST, _LAST = range(3)
+
+NO_SPANS: PackSpans = np.zeros((3, 0), np.int64)
+
+
+def spans_from(spans: PackSpans, start_ns: int) -> PackSpans:
+    """Return a copy of the packs that have entries at or after a time."""
+    return spans[:, spans[_LAST] >= start_ns]
 
 
 class Position(msgspec.Struct, frozen=True, array_like=True):
@@ -68,7 +78,7 @@ class Version:
 
     Attributes:
         since: what the ingesters were asked.
-        requests: the delete requests that reach the entries from `since.start_ns` on.
+        packs, requests: those that reach the entries from `since.start_ns` on.
     """
 
     since: Since
@@ -82,10 +92,10 @@ class Version:
         is_repeatable = all(each.is_repeatable for each in self.requests)
         if self.requests != earlier.requests or not is_repeatable:
             return start_ns
-        moved = set[tuple[str, tuple[int, int]]]()
-        if self.packs is not earlier.packs:
-            moved = self.packs.items() ^ earlier.packs.items()
-        firsts_ns = [
-            first_ns for _, (first_ns, last_ns) in moved if last_ns >= start_ns
-        ]
-        return max(min([self.changes.from_ns, *firsts_ns]), start_ns)
+        now, before = self.packs, spans_from(earlier.packs, start_ns)
+        changed_ns = self.changes.from_ns
+        if not np.array_equal(now, before):
+            both = np.hstack([now, before])
+            has_moved = np.isin(both[_ID], np.setxor1d(now[_ID], before[_ID]))
+            changed_ns = min([changed_ns, *both[_FIRST, has_moved].tolist()])
+        return max(changed_ns, start_ns)

@@ -309,3 +309,16 @@ async def test_every_refresh_warns_of_an_empty_regexp_for_a_label(store, text, w
         warnings = (await store.query(text)).warnings
 
         assert ['write route=~".*"' in each for each in warnings] == [True] * warns
+
+
+async def test_remembered_result_holds_and_counts_only_the_packs_of_its_range(store):
+    results, sizes = store.querier._results.objects, []
+    for age_s in (1_000, 2_000, 100):
+        await store.push(("other", age_s, "x"))
+        await store.ingester.flush()
+        await store.query('{app="none"}')
+        sizes.append(results.size)
+
+    [earlier] = results.values()
+    assert earlier.versions[0].packs.shape[1] == 2
+    assert sizes[0] == sizes[1] < sizes[2]

@@ -28,7 +28,7 @@ from loki_py.model.stream_list import StreamList
 from loki_py.querier.plan.pack_fragments import PackFragment, PackScan
 from loki_py.querier.sources.index import INDEX_REFRESH_NS, StoreIndex
 from loki_py.scan.spec import NOTHING_SKIPPED, ReadStats, Scan, Skipped
-from loki_py.scan.versions import PackSpans
+from loki_py.scan.versions import PackSpans, spans_from
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.fetch import REQUESTS_MAX, Fetch
 from loki_py.storage.packs import open_pack
@@ -64,7 +64,7 @@ class StoreSelection:
         chunks_matched, line_bytes, streams_matched: totals of the matching chunks.
         missing: descriptions of data that could not be read.
         skipped: the numbers of chunks that were left out, by reason.
-        spans: those of all the tenant's packs, if the scan asks for changes.
+        spans: if the scan asks for changes, those of all packs in that range or later.
     """
 
     fragments: Sequence[PackFragment]
@@ -126,7 +126,9 @@ class StoreReader:
                 len(found.streams),
                 index.missing,
                 Skipped(found.outside_time, found.other_streams, found.held),
-                found.all_spans if scan.since else None,
+                spans_from(found.all_spans, scan.since.start_ns)
+                if scan.since
+                else None,
             )
 
         is_small = len(index.table) <= INLINE_CHUNKS_MAX
