@@ -6,6 +6,7 @@ nothing refers to them. Pure: callers supply the clock.
 
 from collections.abc import Iterable, Sequence
 from itertools import repeat
+from operator import attrgetter
 from typing import cast
 
 import numpy as np
@@ -22,6 +23,9 @@ _FIRST_CAPACITY = 64
 
 WIDEST_NS = 10_000_000_000
 """How long the label with the most values is cached."""
+
+LISTED_CHARS_MIN = 1 << 20
+"""Fewer than LISTED_MIN streams become a `StreamList` if their labels are this long."""
 
 Refs = npt.NDArray[np.uint32]
 
@@ -193,16 +197,20 @@ class TenantStreams:
     def labels_of(self, refs: Refs) -> Sequence[LabelSet]:
         """Return the label sets of these existing streams, in the order of `refs`.
 
-        The latest result with at least LISTED_MIN streams is cached, together with the
-        label columns that queries built from it.
+        The latest large result is cached, together with the label columns that queries
+        built from it. Workers get such a list only once.
         """
-        labels = cast("list[LabelSet]", self.labels)
-        if len(refs) < LISTED_MIN:
-            return tuple([labels[ref] for ref in refs.tolist()])
         removals, last, listed = self._listed
-        if removals != self.removals or not np.array_equal(last, refs):
-            listed = StreamList.of([labels[ref] for ref in refs.tolist()])
-            self._listed = self.removals, refs, listed
+        is_alike = removals == self.removals and len(last) == len(refs) > 0
+        if is_alike and np.array_equal(last, refs):
+            return listed
+        labels = cast("list[LabelSet]", self.labels)
+        found = tuple([labels[ref] for ref in refs.tolist()])
+        texts = map(attrgetter("text"), found)
+        if len(found) < LISTED_MIN and sum(map(len, texts)) < LISTED_CHARS_MIN:
+            return found
+        listed = StreamList.of(found, is_reused=True)
+        self._listed = self.removals, refs, listed
         return listed
 
     def note_times(
