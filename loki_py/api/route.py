@@ -36,6 +36,7 @@ from loki_py.api.http.sending import ABORTED_STATUS, Sent, in_slices
 from loki_py.api.http.sockets import is_socket
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.scheduler import Job
+from loki_py.base.runtime.tracebacks import drop_tracebacks
 from loki_py.errors import (
     ClientGone,
     IngestersAbsent,
@@ -160,6 +161,7 @@ class LokiRoute(APIRoute):
                 if failure.is_server_error:
                     fields = failure.log_fields_of(error)
                     _log.error("request failed", route=self.gate.name, **fields)
+                drop_tracebacks(error)
                 response = response_of(failure)
                 if request.headers.get("sec-fetch-mode") == "cors":
                     # This header would make the browser show its own password dialog

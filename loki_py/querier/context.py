@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from typing import Any, Self, TypeVar
 
 from loki_py.base.runtime.checkpoints import checkpoint
+from loki_py.base.runtime.tracebacks import drop_expected_tracebacks
 from loki_py.config.limits import Limits
 from loki_py.errors import ClientGone
 from loki_py.querier import limits as rules
@@ -34,7 +35,8 @@ class QueryContext:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *_failure: object) -> None:
+    def __exit__(self, _kind: object, error: BaseException | None, _: object) -> None:
+        drop_expected_tracebacks(error)
         self._ended.set_result(None)
 
     def checkpoint(self) -> None:

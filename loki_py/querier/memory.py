@@ -15,6 +15,7 @@ from typing import TypeVar
 
 from loki_py.base.encoding.sizes import size_text
 from loki_py.base.runtime.scheduler import HELD_PER_FREE, NewQuota, Quota
+from loki_py.base.runtime.tracebacks import drop_tracebacks
 from loki_py.errors import LimitExceeded
 
 T = TypeVar("T")
@@ -96,8 +97,7 @@ class QueryMemory:
                 result = await query(reservation)
             except OutOfBudget as error:
                 needed_bytes = error.needed_bytes
-                # The traceback's frames would keep the query's data alive.
-                error.__traceback__ = None
+                drop_tracebacks(error)
             else:
                 yield result
                 return

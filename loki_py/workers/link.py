@@ -25,6 +25,7 @@ from typing import Any, TypeAlias, TypeVar, cast
 import numpy as np
 
 from loki_py.base.runtime.tasks import isolated, report_failure, settle
+from loki_py.base.runtime.tracebacks import drop_tracebacks
 from loki_py.errors import LokiError, NotReady, Unavailable
 from loki_py.workers.parcels import Packer, decode_parcel, encode_parcel, unpack
 
@@ -189,6 +190,7 @@ class Link(asyncio.BufferedProtocol):
                 del value  # it may be large
                 await self.loop.create_future()  # until the caller cancels
         except (LokiError, OSError) as error:
+            drop_tracebacks(error)
             self.send(_RESPOND, number, error)
         except BaseException as error:  # such as a panic in a Rust library
             # A variable for the task would be in a reference cycle with its error.

@@ -20,6 +20,7 @@ from loki_py.api.http.bodies import BodyReservation, read_body
 from loki_py.api.http.errors import Failure, failure_of
 from loki_py.api.push.bodies import PushBody, PushCaps
 from loki_py.base.runtime.logs import Throttle, logger_of
+from loki_py.base.runtime.tracebacks import drop_tracebacks
 from loki_py.distributor.metrics import FORMAT
 from loki_py.distributor.sender import NO_ORIGIN, Origin
 from loki_py.distributor.service import Distributor
@@ -280,6 +281,7 @@ def note_failure(
     throttle: Throttle,
 ) -> None:
     """Count unexpected exceptions; log server-side errors, with throttling."""
+    drop_tracebacks(error)
     context.metrics.panics.inc(failure.is_unexpected)
     if not failure.is_server_error:
         return

@@ -34,6 +34,7 @@ from loki_py.api.query.legacy import labels_text, legacy_streams
 from loki_py.api.query.queries import wants_categories
 from loki_py.api.route import GET_POST, LokiRoute
 from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.tracebacks import drop_tracebacks
 from loki_py.config.units import NS_PER_S, print_time
 from loki_py.errors import ClientGone, RequestRejected, ValidationFailed
 from loki_py.logql.exec.tail_leaf import TailEntries
@@ -196,6 +197,7 @@ async def _send_frames(tail: TailSession, path: str, send: Send) -> str:
         failure = failure_of(error)
         if failure.is_server_error:
             _log.error("tail failed", **failure.log_fields_of(error))
+        drop_tracebacks(error)
         return failure.text
     return ""
 

@@ -2,5 +2,5 @@
 
 Reading order: `clock`, `logs`, `metrics`, `loop_lag`, `lru`, `generations`, `tasks`,
 `shared_calls`, `supervisor`, `reloading`, `mirror`, `lifecycle`, `checkpoints`,
-`scheduler`, `lanes`.
+`tracebacks`, `scheduler`, `lanes`.
 """

@@ -24,6 +24,7 @@ from dataclasses import dataclass, field
 from typing import Any, Generic, NamedTuple, ParamSpec, Self, TypeAlias, TypeVar
 
 from loki_py.base.runtime.checkpoints import Preemptible, current_job
+from loki_py.base.runtime.tracebacks import drop_expected_tracebacks
 from loki_py.base.system.linux import lower_thread_priority
 from loki_py.base.system.resources import usable_cores
 from loki_py.errors import ClientGone, LimitExceeded, NotReady
@@ -447,6 +448,7 @@ class _TenantExecutor(Executor):
             try:
                 result = context.run(fn, *args, **kwargs)
             except BaseException as error:  # noqa: BLE001  raised by the future
+                drop_expected_tracebacks(error)
                 future.set_exception(error)
             else:
                 future.set_result(result)

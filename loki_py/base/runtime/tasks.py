@@ -14,6 +14,8 @@ from concurrent.futures import Future
 from contextlib import contextmanager
 from typing import Any, ClassVar, NamedTuple, TypeVar
 
+from loki_py.base.runtime.tracebacks import drop_tracebacks
+
 T = TypeVar("T")
 
 BACKOFF_S_MIN = 0.1
@@ -151,6 +153,20 @@ async def end_task(task: "asyncio.Task[Any] | None") -> None:
     await asyncio.wait({task})
     if not task.cancelled():
         task.result()
+
+
+def abandon_task(task: "asyncio.Task[Any]") -> None:
+    """Cancel a task that nobody will await, and free its frames when it has ended."""
+    task.cancel()
+    task.add_done_callback(_drop_cancellation)
+
+
+def _drop_cancellation(task: "asyncio.Task[Any]") -> None:
+    if task.cancelled():
+        try:
+            task.result()
+        except asyncio.CancelledError as error:
+            drop_tracebacks(error)
 
 
 def settle(future: "asyncio.Future[T]", outcome: T | BaseException) -> None:

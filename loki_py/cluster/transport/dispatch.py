@@ -15,6 +15,7 @@ from prometheus_client import Counter
 
 from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.tracebacks import drop_tracebacks
 from loki_py.cluster.transport import grpc_names as names
 from loki_py.cluster.transport.call_streams import (
     ENVELOPE_BYTES,
@@ -225,6 +226,7 @@ def reported(error: Exception) -> Rejection:
     """Return the part of an error that the caller may see; log an unexpected one."""
     if not isinstance(error, LokiError):
         _log.exception("call failed")
+    drop_tracebacks(error)
     return rejection_of(error)
 
 

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 import numpy as np
 from prometheus_client import Counter
 
-from loki_py.base.runtime.tasks import report_failure
+from loki_py.base.runtime.tasks import abandon_task, report_failure
 from loki_py.cluster.protocols import Subscription
 from loki_py.errors import LokiError, Unavailable
 from loki_py.logql.exec.tail_leaf import TailEntries, TailEvaluator
@@ -126,7 +126,7 @@ class TailHub:
     def remove(self, reader: Reader) -> None:
         self._readers.remove(reader)
         if not self._readers:
-            self._task.cancel()
+            abandon_task(self._task)
             self._end()
         elif not self.is_over:
             self._follow()

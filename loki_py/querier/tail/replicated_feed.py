@@ -22,7 +22,8 @@ from dataclasses import dataclass, replace
 import numpy as np
 import numpy.typing as npt
 
-from loki_py.base.runtime.tasks import report_failure, supervise
+from loki_py.base.runtime.tasks import abandon_task, report_failure, supervise
+from loki_py.base.runtime.tracebacks import drop_tracebacks
 from loki_py.cluster.protocols import Arrivals, EntryFeed, InstanceLost, Subscription
 from loki_py.cluster.replicas.collection import ClaimSource
 from loki_py.cluster.replicas.source import ReadRing
@@ -190,9 +191,8 @@ class _ReplicatedSubscription:
         return found
 
     def close(self) -> None:
-        self._task.cancel()
-        for task in self._tasks.values():
-            task.cancel()
+        for task in (self._task, *self._tasks.values()):
+            abandon_task(task)
 
     async def _watch_ring(self) -> None:
         """Follow new instances; end the tail if too few are followed."""
@@ -266,6 +266,7 @@ class _ReplicatedSubscription:
         except TimeoutError:
             self._failed[name] = InstanceLost(name, "the tail did not start in time")
         except LokiError as error:
+            drop_tracebacks(error)
             self._failed[name] = error
         except Exception as error:  # noqa: BLE001  # counts as a lost instance
             report_failure("tail", error, ingester=name)
