@@ -8,9 +8,7 @@ to time out.
 import contextlib
 import json
 import shutil
-import subprocess
 import time
-from pathlib import Path
 
 import pytest
 from e2e_cluster.harness import QUICK, Cluster, Node, until
@@ -19,6 +17,7 @@ from fakes.etcd_server import EtcdCluster
 from fakes.kubernetes_api import KubernetesApi
 from fakes.memcached_server import MemcachedServer
 from fakes.minio_server import MinioServer
+from fakes.releases import RELEASED, prefix_of
 from fakes.wires import Wire
 from websockets.sync.client import connect
 
@@ -27,7 +26,6 @@ from launcher.ports import free_port
 pytestmark = pytest.mark.nightly
 
 REPAIR_S_MAX = 120
-RELEASED = "fefeb418"
 TOO_OLD = "c6be589c"
 ZONES = "common.ring.zone_awareness_enabled"
 ZONE = "common.ring.instance_availability_zone"
@@ -442,19 +440,6 @@ def test_querier_cut_off_from_etcd_fails_queries_once_writers_are_added(new_clus
 @pytest.fixture(scope="module")
 def released(tmp_path_factory):
     return prefix_of(RELEASED, tmp_path_factory.mktemp("released"))
-
-
-def prefix_of(commit, folder):
-    """Return the command prefix that runs a release from Git history."""
-    command = ["git", "-C", Path(__file__).parents[2], "archive", commit, "loki_py"]
-    archive = subprocess.run(command, capture_output=True)
-    if archive.returncode:
-        pytest.skip(f"the repository lacks the commit {commit}")
-    subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True)
-    # Without this, the release would report the version of the installed package.
-    (info := folder / f"loki_py-{commit}.dist-info").mkdir()
-    (info / "METADATA").write_text(f"Name: loki-py\nVersion: 0+{commit}\n")
-    return "env", f"PYTHONPATH={folder}"
 
 
 def start_last_release(cluster, released):
