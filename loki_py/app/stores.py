@@ -135,7 +135,9 @@ def store_of(
     processes_count = (
         1 + workers if isinstance(workers := config.server.workers, int) else 1
     )
-    near = EmbeddedCache((caches.embedded.mib_max << 20) // processes_count)
+    near = EmbeddedCache(
+        (caches.embedded.mib_max << 20) // processes_count, name="embedded"
+    )
     far = _shared_cache_of(config, environment, metrics) if is_shared else None
     if far is None:
         if not caches.embedded.enabled:

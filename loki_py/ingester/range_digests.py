@@ -36,7 +36,9 @@ from loki_py.scan.range_digests import (
 from loki_py.scan.spec import Columns
 
 CACHED_DIGESTS_MAX = 2_000_000
-"""The maximum number of cached digests of files, and of heads; each takes 28 bytes."""
+"""The maximum number of cached digests of files, and of heads."""
+
+DIGEST_BYTES = 28
 
 SELECTED_DIGESTS_MAX = 200_000
 """The maximum number of digests that are cached for particular sets of streams.
@@ -108,9 +110,18 @@ class DigestCache:
     """The digests of one ingester."""
 
     def __init__(self) -> None:
-        self._cached = Lru[RangeDigests](CACHED_DIGESTS_MAX)
-        self._heads = Lru[_States](CACHED_DIGESTS_MAX, idle_s_max=HEAD_IDLE_S_MAX)
-        self._selected = Lru[RangeDigests](SELECTED_DIGESTS_MAX)
+        self._cached = Lru[RangeDigests](
+            CACHED_DIGESTS_MAX, name="digests", unit_bytes=DIGEST_BYTES
+        )
+        self._heads = Lru[_States](
+            CACHED_DIGESTS_MAX,
+            name="digests",
+            unit_bytes=DIGEST_BYTES,
+            idle_s_max=HEAD_IDLE_S_MAX,
+        )
+        self._selected = Lru[RangeDigests](
+            SELECTED_DIGESTS_MAX, name="digests", unit_bytes=DIGEST_BYTES
+        )
         self._joined: dict[str, _Key] = {}
 
     def range_digests_of(

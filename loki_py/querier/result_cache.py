@@ -104,8 +104,8 @@ class ResultCache:
         clock: Clock | None = None,
     ) -> None:
         self._clock = clock or SystemClock()
-        self.objects = Lru[Any](bytes_max // 2)
-        self._near = EmbeddedCache(bytes_max // 2)
+        self.objects = Lru[Any](bytes_max // 2, name="results")
+        self._near = EmbeddedCache(bytes_max // 2, name="results")
         self._all: Cache = self._near if far is None else TieredCache(self._near, far)
 
     @property

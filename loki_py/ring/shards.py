@@ -32,7 +32,7 @@ class ShardCache:
 
     def __init__(self) -> None:
         self._ring: ReplicaTable | None = None
-        self._shards = Lru[ReplicaTable](CACHED_BYTES_MAX)
+        self._shards = Lru[ReplicaTable](CACHED_BYTES_MAX, name="shards")
 
     def shard_at(self, ring: ReplicaTable, token: int, size: int) -> ReplicaTable:
         """Return the table of a shard, which has at least one whole replica set."""

@@ -18,6 +18,8 @@ ADDED_GAUGES = frozenset({
     *FLAGS,
     "loki_inflight_requests",
     "loki_querier_tail_active",
+    "loki_py_cache_bytes",
+    "loki_py_cache_limit_bytes",
     "loki_py_result_cache_bytes",
     "process_resident_memory_bytes",
 })  # fmt: skip

@@ -156,7 +156,7 @@ class PatternStore:
     def __init__(self, store: ObjectStore) -> None:
         self._store = store
         self._pool = ThreadPoolExecutor(READ_THREADS, thread_name_prefix="patterns")
-        self._cache = Lru[PatternFile](CACHE_BYTES_MAX)
+        self._cache = Lru[PatternFile](CACHE_BYTES_MAX, name="pattern_files")
 
     def close(self) -> None:
         """End the threads; running reads are finished."""

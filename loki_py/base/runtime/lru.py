@@ -5,15 +5,21 @@ import threading
 import time
 from collections import OrderedDict
 from collections.abc import Callable, Hashable
-from typing import Generic, TypeVar
+from typing import Any, Generic, TypeVar
+from weakref import WeakSet
 
 T = TypeVar("T")
+
+_named: "WeakSet[Lru[Any]]" = WeakSet()
+_naming = threading.Lock()
 
 
 class Lru(Generic[T]):
     """A thread-safe LRU cache; each value has a size, in the unit of `size_max`.
 
     Args:
+        name: if set, `named_caches` has it; several caches may share a name.
+        unit_bytes: how much memory one unit of size stands for.
         idle_s_max: `put` and `trim` evict the values that were unused for this long.
         on_evict: called, under the lock, with each value that is evicted or too large
             to store; not with values that the caller replaces or drops.
@@ -26,15 +32,22 @@ class Lru(Generic[T]):
         self,
         size_max: int,
         *,
+        name: str = "",
+        unit_bytes: int = 1,
         idle_s_max: float = math.inf,
         on_evict: Callable[[T], object] = lambda _: None,
     ) -> None:
         self.size = 0
-        self._size_max = size_max
+        self.size_max = size_max
+        self.name = name
+        self.unit_bytes = unit_bytes
         self._idle_s_max = idle_s_max
         self._on_evict = on_evict
         self._lock = threading.RLock()
         self._entries: OrderedDict[Hashable, tuple[T, int, float]] = OrderedDict()
+        if name:
+            with _naming:
+                _named.add(self)
 
     def get(self, key: Hashable) -> T | None:
         """Return the key's value and mark it as used; None if it is not cached."""
@@ -50,7 +63,7 @@ class Lru(Generic[T]):
         """Set the key's value; a value larger than the whole cache is not stored."""
         with self._lock:
             self.drop(key)
-            if size <= self._size_max:
+            if size <= self.size_max:
                 self._entries[key] = value, size, time.monotonic()
                 self.size += size
             else:
@@ -63,7 +76,7 @@ class Lru(Generic[T]):
             since_s = time.monotonic() - self._idle_s_max
             while self._entries:
                 oldest, (evicted, _, used_s) = next(iter(self._entries.items()))
-                if self.size <= self._size_max and used_s >= since_s:
+                if self.size <= self.size_max and used_s >= since_s:
                     break
                 self.drop(oldest)
                 self._on_evict(evicted)
@@ -86,3 +99,9 @@ class Lru(Generic[T]):
         with self._lock:
             self._entries.clear()
             self.size = 0
+
+
+def named_caches() -> list[Lru[Any]]:
+    """Return the caches of this process that have a name, for its metrics."""
+    with _naming:
+        return [*_named]

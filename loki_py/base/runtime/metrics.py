@@ -1,10 +1,12 @@
 """The process's metrics: the registry, and the metrics common to all servers."""
 
 import platform
+from collections import defaultdict
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from functools import cache
+from typing import Any
 
 from prometheus_client import (
     CollectorRegistry,
@@ -20,7 +22,7 @@ from prometheus_client import (
 from prometheus_client.registry import Collector
 
 from loki_py.base.runtime.logs import LogLevel
-from loki_py.base.runtime.lru import Lru
+from loki_py.base.runtime.lru import Lru, named_caches
 
 TENANTS_MAX = 10_000
 """Only this many of the most recently active tenants have their own series."""
@@ -81,11 +83,17 @@ def _unregister(series: _Series) -> None:
 
 
 def new_registry(version: str) -> CollectorRegistry:
-    """Return a registry with process, platform, GC and build metrics."""
+    """Return a registry with process, platform, GC, cache and build metrics."""
     registry = CollectorRegistry(auto_describe=True)
     ProcessCollector(registry=registry)
     PlatformCollector(registry=registry)
     GCCollector(registry=registry)
+    text = "Bytes in each cache in memory."
+    registry.register(_by_cache("loki_py_cache_bytes", text, lambda lru: lru.size))
+    text = "Bytes that each cache in memory may hold."
+    registry.register(
+        _by_cache("loki_py_cache_limit_bytes", text, lambda lru: lru.size_max)
+    )
     build = Info("loki_build", "The version of this process.", registry=registry)
     build.info({"version": version, "pythonversion": platform.python_version()})
     return registry
@@ -104,6 +112,19 @@ class Refreshed(Collector):
     def collect(self) -> Iterable[Metric]:
         self.refresh()
         return self.metric.collect()
+
+
+def _by_cache(name: str, text: str, size_of: Callable[[Lru[Any]], int]) -> Refreshed:
+    gauge = Gauge(name, text, ["cache"], registry=None)
+
+    def refresh() -> None:
+        sums = defaultdict[str, int](int)
+        for each in named_caches():
+            sums[each.name] += size_of(each) * each.unit_bytes
+        for label, size_bytes in sums.items():
+            gauge.labels(label).set(size_bytes)
+
+    return Refreshed(gauge, refresh)
 
 
 def log_events_of(log_level: LogLevel) -> Refreshed:

@@ -202,7 +202,7 @@ class StoreIndex:
         self._pool = pool
         self._refresh_ns = refresh_ns
         self._ahead_ns = ahead_ns
-        self._tenants: Lru[TenantIndex] = Lru(INDEX_BYTES_MAX)
+        self._tenants: Lru[TenantIndex] = Lru(INDEX_BYTES_MAX, name="index")
 
     def is_prepared(self, tenant: str, start_ns: int = _FIRST_NS) -> bool:
         """Return whether a read from `start_ns` can use the index as it is."""

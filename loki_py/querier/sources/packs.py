@@ -96,9 +96,11 @@ class StoreReader:
         self._requests = FairThreadPool(
             REQUESTS_MAX * TENANTS_AT_ONCE, each_max=REQUESTS_MAX, name="request"
         )
-        self._packs = Lru[Pack](FOOTERS_BYTES_MAX, idle_s_max=FOOTER_IDLE_S_MAX)
+        self._packs = Lru[Pack](
+            FOOTERS_BYTES_MAX, name="footers", idle_s_max=FOOTER_IDLE_S_MAX
+        )
         self._rollups = Lru[RollupTable](
-            ROLLUPS_BYTES_MAX, idle_s_max=FOOTER_IDLE_S_MAX
+            ROLLUPS_BYTES_MAX, name="rollups", idle_s_max=FOOTER_IDLE_S_MAX
         )
         self.index = StoreIndex(
             store, clock, self._index_pool, refresh_ns=refresh_ns, ahead_ns=ahead_ns

@@ -3,6 +3,7 @@
 from types import SimpleNamespace
 
 from loki_py.base.runtime.lru import Lru
+from loki_py.base.runtime.metrics import new_registry
 
 
 def test_least_recently_used_value_is_evicted_first():
@@ -49,3 +50,18 @@ def test_eviction_calls_on_evict_but_drop_returns_the_value():
     assert cache.values() == ["C", "B"]
     assert cache.drop("c") == "C"
     assert evicted == ["A", "LARGE"]
+
+
+def test_metrics_add_up_the_living_caches_of_a_name():
+    registry = new_registry("1")
+    caches = [Lru(10, name="tested"), Lru(5, name="tested", unit_bytes=100)]
+    caches[0].put("a", "value", 3)
+    caches[1].put("a", "value", 2)
+
+    def shown():
+        names = "loki_py_cache_bytes", "loki_py_cache_limit_bytes"
+        return [registry.get_sample_value(each, {"cache": "tested"}) for each in names]
+
+    assert shown() == [203, 510]
+    caches.pop()
+    assert shown() == [3, 10]
