@@ -31,7 +31,7 @@ _MULTIPART = re.compile(rb"--.*\r\nContent-Disposition:", re.IGNORECASE)
 _ENTRIES = re.compile(
     rb"""(?=
         "(?i:values|entries)" \s*:\s* \[\s* [\[{]
-      | "\w{1,40}" \s*:\s* \[\s* (?: \[\s*"?\d+"?\s*,\s*" | \{\s*"(?:ts|line)" )
+      | "\w{1,40}" \s*:\s* \[\s* (?: \[\s*(?:"\d|\d+\s*,\s*") | \{\s*"(?:ts|line)" )
     ) "(?!streams")(\w+)""",
     re.VERBOSE,
 )

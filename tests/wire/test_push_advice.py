@@ -71,6 +71,8 @@ def test_wrong_entry_is_named_by_its_place_among_streams_and_nulls(entry, advice
         (b"--x\r\nContent-Disposition: form-data\r\n\r\n" + PUSH, "the body is a form"),
         (PUSH.replace(b'"x"', b'"x"\ny'), '"x"<U+000A>y]]}]}`'),
         (PUSH.replace(b"values", b"value"), "the key value at byte 36 is unknown"),
+        ({"streams": [{"value": [["2026-01-01", "x"]]}]}, "the key value at byte"),
+        ({"streams": [{"value": [["1"]]}]}, "the key value at byte"),
         ({"streams": [{"labels": "{}", "entries": [{}]}]}, "to /api/prom/push"),
         ({"streams": [{"stream": {"values": [["1", "x"]]}}]}, "the key values at byte"),
         (PUSH.decode().encode("utf-8-sig"), "the body begins with a byte order mark"),
