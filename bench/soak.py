@@ -80,7 +80,7 @@ async def soak(cluster: LocalCluster, load: Load) -> list[dict]:
     cancel = asyncio.current_task().cancel  # so that the servers are stopped too
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, cancel)
     async with asyncio.TaskGroup() as tasks:
-        tasks.create_task(load.run(urls, SAMPLES * load.tick_s))
+        tasks.create_task(load.run(urls))
         tasks.create_task(crash(cluster, load))
         begin_s = time.monotonic()
         for tick in range(1, SAMPLES + 1):
@@ -103,6 +103,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--minutes", type=float, default=90)
     parser.add_argument("--tenants", type=int, default=50)
     parser.add_argument("--agents", type=int, default=100)
+    parser.add_argument("--turnover", type=float, default=1)
     parser.add_argument("--workers", type=int, default=2, help="of the last member")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--folder", type=Path, help="a new directory")
@@ -128,6 +129,8 @@ def main() -> int:
         tenants=args.tenants,
         seed=args.seed,
         tick_s=tick_s,
+        ticks=SAMPLES,
+        turnover=args.turnover,
         retention_s=round(RETENTION * tick_s),
         webhook_port=free_port(),
     )

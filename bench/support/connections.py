@@ -29,6 +29,10 @@ class Request(NamedTuple):
         return cls(f"{_head('GET', target, tenant)}\r\n".encode(), tenant)
 
     @classmethod
+    def delete(cls, target: str, tenant: str) -> Self:
+        return cls(f"{_head('DELETE', target, tenant)}\r\n".encode(), tenant)
+
+    @classmethod
     def post(
         cls, path: str, tenant: str, body: bytes, content_type: str, *, lines: int
     ) -> Self:

@@ -68,7 +68,7 @@ async def count_checks(urls: Sequence[str], load: Load) -> list[dict]:
     checks = []
     for number, url in enumerate(urls, 1):
         totals, problem = Counter(), ""
-        for tenant in load.tenants:
+        for tenant in load.acknowledged:
             for end_s, found, expected in await _counts_of(url, load, tenant):
                 totals["lines"] += found
                 totals["expired_steps"] += not expected

@@ -1,4 +1,4 @@
-"""The clients of `soak.py`: agents, dashboards, tails, rules and an operator."""
+"""The clients of `soak.py`: agents, dashboards, users, tails, rules and an operator."""
 
 import asyncio
 import contextlib
@@ -10,11 +10,13 @@ import time
 import urllib.parse
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
+from http import HTTPStatus
 
 from websockets.asyncio.client import connect
 from websockets.exceptions import WebSocketException
 
 from bench.support.connections import Connection, Request, StatusError
+from bench.support.soak_requests import new_log_query, new_query, refused_requests
 from bench.workloads.agents import Agent, Agents, tenants_of
 from bench.workloads.mixed_logs import NS_PER_S
 
@@ -23,11 +25,24 @@ PUSH_TRIES_MAX = 120
 RETRY_S = 1
 NEW_PODS = 0.05
 """The share of the pods that is replaced in each tick."""
+NEW_TENANTS = 0.01
+"""Likewise, of the tenants."""
+NEW_QUERY_S = 10
+FAILURE_S = 20
+TAIL_S = 200
+"""The turnover multiplies the two shares above, and divides these three times."""
+
 REFRESH_S = 10
 TAILS = 5
+PATIENCE_S = 0.05
+"""An abandoned query is left within this time."""
 COMPACT_TICKS = 15
 """How often the operator runs `loki-py compact`, which removes expired lines."""
 
+KINDS = (
+    "lines", "panels", "queries", "refusals", "tailed", "rules", "alerts", "compactions"
+)  # fmt: skip
+RULES_PATH = "/loki/api/v1/rules/soak"
 RULES = """
 name: soak
 interval: 1m
@@ -44,13 +59,17 @@ async def response_to(url: str, request: Request) -> bytes:
         return await connection.send(request)
 
 
+def _rules_of(tenant: str) -> Request:
+    return Request.post(RULES_PATH, tenant, RULES.encode(), "application/yaml", lines=0)
+
+
 class Load:
     """Sends the requests, as through a load balancer, and counts their outcomes.
 
     Attributes:
         acknowledged: for each tenant, the lines by the second in which they end up in
             a range query: their timestamp, rounded up.
-        retention_s: of the tenants that have one.
+        retention_s: of the tenants that have one, including future ones.
     """
 
     def __init__(
@@ -60,6 +79,8 @@ class Load:
         tenants: int,
         seed: int,
         tick_s: float,
+        ticks: int,
+        turnover: float,
         retention_s: int,
         webhook_port: int,
     ) -> None:
@@ -74,8 +95,13 @@ class Load:
             form="protobuf",
             start_ns=self.start_ns,
         )
-        self.tenants = self._agents.tenants
-        self.retention_s = dict.fromkeys(self.tenants[3::5], retention_s)
+        self._run_s = ticks * tick_s
+        self._turnover = turnover
+        self._active = [*self._agents.tenants]
+        count = round(tenants * NEW_TENANTS * turnover * ticks)
+        self._successors = [f"tenant-{tenants + n}" for n in range(count)]
+        retaining = [*self._active, *self._successors][3::5]
+        self.retention_s = dict.fromkeys(retaining, retention_s)
         self.acknowledged: dict[str, Counter[int]] = defaultdict(Counter)
         self.counts: Counter[str] = Counter()
         self._errors: dict[str, str] = {}
@@ -90,16 +116,16 @@ class Load:
         self._outage_until_s = time.monotonic()
         self.counts["outage_s"] = round(self._outage_until_s - begin_s)
 
-    async def run(self, urls: Sequence[str], seconds: float) -> None:
-        self._urls, end_s = list(urls), time.monotonic() + seconds
-        for tenant in self.tenants:
-            path, body = "/loki/api/v1/rules/soak", RULES.encode()
-            rules = Request.post(path, tenant, body, "application/yaml", lines=0)
-            await response_to(urls[0], rules)
+    async def run(self, urls: Sequence[str]) -> None:
+        self._urls = list(urls)
+        end_s = time.monotonic() + self._run_s
+        for tenant in self._active:
+            await response_to(urls[0], _rules_of(tenant))
         receiver = asyncio.start_server(self._notified, "127.0.0.1", self._webhook_port)
         async with await receiver, asyncio.TaskGroup() as tasks:
             endless = [self._pods(), self._dashboards(), self._operator()]
-            endless += map(self._tail, self.tenants[-TAILS:])
+            endless += [self._tenants(), self._queries(), self._failures()]
+            endless += [self._tails() for _ in range(TAILS)]
             readers = [*map(tasks.create_task, endless)]
             await asyncio.gather(*(self._agent(a, end_s) for a in self._agents.all))
             for task in readers:
@@ -107,7 +133,7 @@ class Load:
 
     async def checks(self) -> list[dict]:
         """Return a check for each kind of client."""
-        for tenant in self.tenants:
+        for tenant in self._active:
             request = Request.get("/prometheus/api/v1/rules", tenant)
             response = json.loads(await response_to(self._urls[0], request))
             [group] = response["data"]["groups"]
@@ -122,7 +148,7 @@ class Load:
                 "failed": self.counts[f"failed_{kind}"],
                 "problem": self._errors.get(kind, "" if self.counts[kind] else "none"),
             }
-            for kind in ("lines", "panels", "tailed", "rules", "alerts", "compactions")
+            for kind in KINDS
         ]
 
     def _failed(self, kind: str, error: object, begin_s: float = math.inf) -> None:
@@ -143,7 +169,7 @@ class Load:
             await self._deliver(push, own, connections)
             step_ns = (agent.sent_until_ns - from_ns) // LINES
             times_ns = range(from_ns, agent.sent_until_ns, step_ns)
-            self.acknowledged[agent.tenant].update(-(-t // NS_PER_S) for t in times_ns)
+            self.acknowledged[push.tenant].update(-(-t // NS_PER_S) for t in times_ns)
             self.counts["lines"] += LINES
             await asyncio.sleep(PERIOD_S)
         for connection in connections.values():
@@ -169,19 +195,55 @@ class Load:
     async def _pods(self) -> None:
         while True:
             await asyncio.sleep(self.tick_s)
-            self.counts["new_pods"] += self._agents.replace_pods(NEW_PODS)
+            share = NEW_PODS * self._turnover
+            self.counts["new_pods"] += self._agents.replace_pods(share)
+
+    async def _tenants(self) -> None:
+        """Give the agents and the rules of each tenant in turn to a new one."""
+        for turn, new in enumerate(self._successors):
+            await asyncio.sleep(self._run_s / (len(self._successors) + 1))
+            at = turn % len(self._active)
+            old = self._active[at]
+            with contextlib.closing(Connection(self._urls[0])) as connection:
+                await connection.send(_rules_of(new))
+                self._active[at] = new
+                for agent in self._agents.all:
+                    if agent.tenant == old:
+                        agent.tenant = new
+                await connection.send(Request.delete(RULES_PATH, old))
+            self.counts["new_tenants"] += 1
+
+    async def _queries(self) -> None:
+        while True:
+            await asyncio.sleep(NEW_QUERY_S / self._turnover)
+            tenant = self._rng.choice(self._active)
+            await self._send("queries", new_query(self._rng, tenant))
+
+    async def _failures(self) -> None:
+        """Send requests that are refused, and then a query that is abandoned."""
+        rng = self._rng
+        while True:
+            tenant = rng.choice(self._active)
+            for request in refused_requests(rng, tenant):
+                await asyncio.sleep(FAILURE_S / self._turnover)
+                await self._send_invalid(request)
+            try:
+                async with asyncio.timeout(rng.uniform(0, PATIENCE_S)):
+                    await self._send("queries", new_query(rng, tenant))
+            except TimeoutError:
+                self.counts["abandoned"] += 1
 
     async def _dashboards(self) -> None:
         """Refresh the largest tenant's dashboard, and in turn that of each other."""
         for turn in itertools.count():
             await asyncio.sleep(REFRESH_S)
-            tenant = self.tenants[-1 if turn % 2 else turn // 2 % len(self.tenants)]
+            tenant = self._active[-1 if turn % 2 else turn // 2 % len(self._active)]
             panels = self._agents.dashboard(time.time_ns(), tenant).values()
             await asyncio.gather(*(self._send("panels", each) for each in panels))
 
     async def _operator(self) -> None:
         run = Request.post(
-            "/compactor/run", self.tenants[0], b"", "text/plain", lines=0
+            "/compactor/run", self._active[0], b"", "text/plain", lines=0
         )
         while True:
             await asyncio.sleep(COMPACT_TICKS * self.tick_s)
@@ -195,22 +257,38 @@ class Load:
         except (StatusError, OSError) as error:
             self._failed(kind, error, begin_s)
 
-    async def _tail(self, tenant: str) -> None:
-        """Follow a tenant's lines; like Grafana, connect again when the tail ends."""
-        query = urllib.parse.urlencode({"query": '{cluster="eu-1"}'})
-        headers = {"X-Scope-OrgID": tenant}
+    async def _send_invalid(self, request: Request) -> None:
+        begin_s = time.monotonic()
+        try:
+            await response_to(self._rng.choice(self._urls), request)
+        except (StatusError, OSError) as error:
+            if getattr(error, "status", None) == HTTPStatus.BAD_REQUEST:
+                self.counts["refusals"] += 1
+            else:
+                self._failed("refusals", error, begin_s)
+
+    async def _tails(self) -> None:
+        """Follow one new query after another."""
         while True:
-            url = self._rng.choice(self._urls)
-            address = f"ws{url.removeprefix('http')}/loki/api/v1/tail?{query}"
-            with contextlib.suppress(WebSocketException, OSError):
-                async with connect(
-                    address, additional_headers=headers, proxy=None
-                ) as tail:
-                    async for message in tail:
-                        streams = json.loads(message)["streams"]
-                        self.counts["tailed"] += sum(len(s["values"]) for s in streams)
-            self.counts["ended_tails"] += 1
-            await asyncio.sleep(RETRY_S)
+            try:
+                async with asyncio.timeout(TAIL_S / self._turnover):
+                    await self._tail(self._rng.choice(self._active))
+            except TimeoutError:
+                self.counts["tails"] += 1
+            else:
+                self.counts["ended_tails"] += 1
+                await asyncio.sleep(RETRY_S)
+
+    async def _tail(self, tenant: str) -> None:
+        query = urllib.parse.urlencode({"query": new_log_query(self._rng)})
+        headers = {"X-Scope-OrgID": tenant}
+        url = self._rng.choice(self._urls)
+        address = f"ws{url.removeprefix('http')}/loki/api/v1/tail?{query}"
+        with contextlib.suppress(WebSocketException, OSError):
+            async with connect(address, additional_headers=headers, proxy=None) as tail:
+                async for message in tail:
+                    streams = json.loads(message)["streams"]
+                    self.counts["tailed"] += sum(len(s["values"]) for s in streams)
 
     async def _notified(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter

@@ -204,7 +204,9 @@ class Agents:
         }
         times = {"start": now_ns - range_s * NS_PER_S, "end": now_ns}
         return {
-            name: _get(tenant, "query_range", query=q, step=step_s, limit=1000, **times)
+            name: api_request(
+                tenant, "query_range", query=q, step=step_s, limit=1000, **times
+            )
             for name, q in queries.items()
         }
 
@@ -213,7 +215,7 @@ def count_query(tenant: str, *, start_ns: int, end_ns: int) -> Request:
     """Return a request for the query that counts a tenant's lines."""
     seconds = (end_ns - start_ns) // NS_PER_S + 2
     query = f'sum(count_over_time({{service_name=~".+"}}[{seconds}s]))'
-    return _get(tenant, "query", query=query, time=end_ns)
+    return api_request(tenant, "query", query=query, time=end_ns)
 
 
 def _endless(entries: Sequence[tuple]) -> Iterator[tuple]:
@@ -227,5 +229,5 @@ def _push_of(tenant: str, form: str, streams: Streams, lines: int) -> Request:
     return Request.post(path, tenant, encode(streams), content_type, lines=lines)
 
 
-def _get(tenant: str, route: str, **params: object) -> Request:
+def api_request(tenant: str, route: str, **params: object) -> Request:
     return Request.get(f"/loki/api/v1/{route}?{urllib.parse.urlencode(params)}", tenant)
