@@ -52,20 +52,18 @@ def pages(
     size, given, edge_ns = page.limit, 0, page.start_ns
     boundary: Counter[Hashable] = Counter()
     while page.start_ns < page.end_ns:
-        wanted = size if entries_max is None else min(size, entries_max - given)
+        repeated = boundary.total()
+        # Pages within one timestamp double, because each repeats all earlier ones.
+        wanted = size - repeated if repeated < size else repeated
+        if entries_max is not None:
+            wanted = min(wanted, entries_max - given)
         if wanted <= 0:
             return
-        if (repeated := boundary.total()) < size:
-            wanted = min(wanted, size - repeated)
         page = replace(page, limit=wanted + repeated)
         try:
             rows = fetch(page)
         except RequestFailed as error:
-            # The rest of the timestamp may still fit the limit that the store names.
-            named = _OVER_LIMIT.search(str(error))
-            if not (named and 0 < repeated < int(named[1])):
-                raise
-            page = replace(page, limit=int(named[1]))
+            page = replace(page, limit=_limit_after(error, repeated, edge_ns))
             rows = fetch(page)
         fresh = _without(rows, boundary)
         if fresh.lines or rows.warnings:
@@ -81,6 +79,21 @@ def pages(
             page = replace(page, start_ns=edge_ns)
         else:
             page = replace(page, end_ns=edge_ns + 1)
+
+
+def _limit_after(error: RequestFailed, repeated: int, edge_ns: int) -> int:
+    """Return the limit that the store names, if the rest of a timestamp may fit it.
+
+    Raises: RequestFailed otherwise.
+    """
+    named = _OVER_LIMIT.search(str(error))
+    if not (named and repeated):
+        raise error
+    if repeated < int(named[1]):
+        return int(named[1])
+    cause = f"{repeated} or more entries have the timestamp {edge_ns}"
+    message = f"{error}; {cause}, and must fit into one response"
+    raise RequestFailed(message, status=error.status) from None
 
 
 def _without(rows: Rows, known: Counter[Hashable]) -> Rows:

@@ -135,5 +135,12 @@ def test_timestamp_below_the_stores_limit_fits_any_page_size(batch, forward):
 
 
 def test_timestamp_beyond_the_stores_limit_is_an_error():
-    with pytest.raises(RequestFailed, match="max entries limit"):
+    with pytest.raises(RequestFailed, match=r"max entries limit.*the timestamp 5,"):
         LimitedStore([5] * 11).rows(batch=6)
+
+
+def test_pages_within_one_timestamp_double():
+    store = FakeStore([5] * 100)
+
+    assert len(store.rows(batch=4)) == 100
+    assert [each.limit for each in store.requests] == [4, 8, 16, 32, 64, 128]
