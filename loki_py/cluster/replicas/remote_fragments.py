@@ -7,8 +7,9 @@ the same entries, so the query can be retried without the failed instance.
 """
 
 import asyncio
+import math
 from collections.abc import Callable, Hashable, Iterator, Sequence
-from concurrent.futures import CancelledError
+from concurrent.futures import CancelledError, Future, wait
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, Protocol
@@ -16,10 +17,11 @@ from typing import Any, Protocol
 import msgspec
 import numpy as np
 
+from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.cluster.peer_fragments import PeerFragment
 from loki_py.cluster.protocols import InstanceLost, Selection
 from loki_py.cluster.replicas.partials import counts_of, decoded_partials, leaf_desc_of
-from loki_py.errors import CorruptData, LokiError, RequestRejected
+from loki_py.errors import ClientGone, CorruptData, LokiError, RequestRejected
 from loki_py.logql.query_spec import LeafSpec
 from loki_py.model.batch import EntryBatch, concat
 from loki_py.model.labels import LabelSet
@@ -36,6 +38,9 @@ from loki_py.wire.payloads import decode_batch, decode_selection
 
 MAP_S_MAX = 600.0
 """The longest evaluation in another process, even if it keeps sending heartbeats."""
+
+CHECK_S = 0.1
+"""How often a thread that waits for a call checks whether its request has ended."""
 
 
 class Peer(Protocol):
@@ -95,7 +100,7 @@ class RemoteSelection:
     ) -> Iterator[list[bytes]]:
         """Call the peer via the event loop; yield the response on the calling thread.
 
-        Raises: InstanceLost, also if decoding fails; RequestRejected.
+        Raises: InstanceLost, also if decoding fails; RequestRejected; ClientGone.
         """
         bits = b""
         if scope is not None:
@@ -105,12 +110,24 @@ class RemoteSelection:
         wait_s = self.wait_s_max + (MAP_S_MAX if method == "Map" else 0)
         try:
             call = self.peer.fetch(method, request, bits)
-            yield asyncio.run_coroutine_threadsafe(call, self.loop).result(wait_s)
-        except (InstanceLost, RequestRejected):
+            yield _result_of(asyncio.run_coroutine_threadsafe(call, self.loop), wait_s)
+        except (InstanceLost, RequestRejected, ClientGone):
             raise
         except (LokiError, TimeoutError, CancelledError, RuntimeError) as error:
             reason = str(error) or type(error).__name__
             raise InstanceLost(self.peer.instance_id, reason) from error
+
+
+def _result_of(call: "Future[list[bytes]]", wait_s: float) -> list[bytes]:
+    """Wait for a call; cancel it if we give up, so that the peer stops its work."""
+    try:
+        for _ in range(math.ceil(wait_s / CHECK_S)):
+            if wait([call], CHECK_S).done or call.cancelled():
+                break
+            checkpoint()
+        return call.result(0)
+    finally:
+        call.cancel()
 
 
 @dataclass(frozen=True, slots=True)
