@@ -251,3 +251,22 @@ def test_background_work_pauses_no_longer_than_it_works(fake, is_urgent, paused_
         fake.now_s += 0.01
 
     assert fake.paused_s == pytest.approx(paused_s)
+
+
+def test_old_pool_ends_the_threads_of_a_burst_once_it_is_idle(monkeypatch):
+    monkeypatch.setattr("loki_py.base.runtime.scheduler.THREADS_AGE_S_MAX", -1)
+    pool, barrier = FairThreadPool(32, each_max=4, name="burst"), threading.Barrier(4)
+
+    def meet():
+        barrier.wait(30)
+        return threading.current_thread()
+
+    burst = [each.result() for each in [pool.of("t").submit(meet) for _ in range(4)]]
+    for _ in range(3_000):
+        assert pool.of("t").submit(abs, -1).result() == 1
+        if not (burst := [each for each in burst if each.is_alive()]):
+            break
+        burst[0].join(0.01)
+
+    assert not burst
+    pool.close()
