@@ -32,7 +32,7 @@ LINES_LISTED_MAX = 10
 ESCAPES_KEY = "config.expand-env"
 """Its note is always logged, because escapes may have changed a password."""
 
-_ESCAPES = r"$$, \\ and \/"
+_ESCAPES = "$$, two backslashes, and a backslash with a slash"
 _log = logger_of("settings")
 
 
