@@ -99,6 +99,7 @@ MAY_DO_IO = {
 # Modules without I/O may import these modules, although their packages do I/O.
 PURE_EXCEPTIONS = {
     "storage.abc", "ring.kv.abc", "base.runtime.lru", "base.runtime.checkpoints",
+    "base.runtime.caches",
     "base.runtime.generations",
 }  # fmt: skip
 IO_MODULES = {
@@ -115,6 +116,7 @@ ALLOWED_IMPORTS = {
     ("scan.duplicates", "threading"),  # only a lock
     ("scan.stream_numbers", "threading"),  # only a lock
     ("logql.template.template", "time"),  # the template function `now`
+    ("base.runtime.caches", "threading"),  # only a lock
     ("base.runtime.lru", "threading"),  # only a lock
     ("base.runtime.lru", "time"),  # evicts idle values
     ("base.runtime.generations", "time"),  # evicts idle values

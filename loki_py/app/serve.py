@@ -31,6 +31,7 @@ from loki_py.app.memory import give_back_free_memory, start_collecting
 from loki_py.app.stop_deadline import StopDeadline
 from loki_py.app.wiring import Wired, wire
 from loki_py.base.kernels.sandbox import compiled, release_memories
+from loki_py.base.runtime.caches import CACHES
 from loki_py.base.runtime.lifecycle import ServiceState
 from loki_py.base.runtime.logs import LogLevel, logger_of
 from loki_py.base.runtime.scheduler import loop_threads_count
@@ -69,6 +70,7 @@ def serve(config: Config, log_level: LogLevel) -> int:
     raise_files_max()
     check_address_space()
     keep_private(config)
+    CACHES.scale = config.server.cache_scale
     wired = wire(config, log_level)
     start_collecting()
     deadline = _deadline_of(wired)

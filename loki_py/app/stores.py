@@ -22,6 +22,7 @@ from loki_py.errors import ConfigInvalid, Unavailable
 from loki_py.ingester.history_files import HistoryFiles
 from loki_py.storage.abc import Bucket, ObjectStore
 from loki_py.storage.cache import (
+    ENTRY_BYTES,
     CacheMetrics,
     EmbeddedCache,
     SharedCache,
@@ -136,7 +137,9 @@ def store_of(
         1 + workers if isinstance(workers := config.server.workers, int) else 1
     )
     near = EmbeddedCache(
-        (caches.embedded.mib_max << 20) // processes_count, name="embedded"
+        (caches.embedded.mib_max << 20) // processes_count,
+        name="embedded",
+        entry_bytes=ENTRY_BYTES,
     )
     far = _shared_cache_of(config, environment, metrics) if is_shared else None
     if far is None:

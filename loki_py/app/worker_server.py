@@ -16,6 +16,7 @@ from loki_py.app.memory import give_back_free_memory, start_collecting
 from loki_py.app.serve import event_loop, trim_forever, warm_up
 from loki_py.app.worker import WiredWorker
 from loki_py.app.worker_sockets import CLIENT, connect, received
+from loki_py.base.runtime.caches import CACHES
 from loki_py.base.runtime.logs import configure_logs
 from loki_py.base.runtime.tasks import Tasks, supervise
 from loki_py.workers.link import Link
@@ -46,6 +47,7 @@ class _Server:
     async def start(self, setup: Setup) -> None:
         # The main process has logged the warnings about settings, and sends the level.
         level = configure_logs("error", log_format=setup.config.server.log_format)
+        CACHES.scale = setup.config.server.cache_scale
         self._wired = wired = WiredWorker(setup, self._main, level, SYSTEM)
         await wired.start()
         self._http = QuietServer(

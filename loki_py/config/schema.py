@@ -113,6 +113,7 @@ class ServerConfig(Section):
         http_allowed_origins: other sites whose pages may send requests. Their host
             names also pass the check of the `Host` header against DNS rebinding.
         workers: how many further processes serve pushes and queries.
+        cache_scale: multiplies the limits of the caches that have no setting.
     """
 
     zero_means: ClassVar[ZeroMeans] = {
@@ -156,6 +157,7 @@ class ServerConfig(Section):
     log_level: Literal["debug", "info", "warn", "error"] = "info"
     log_format: Literal["logfmt", "json"] = "logfmt"
     workers: Annotated[int | Literal["auto"], PlainValidator(_parse_workers)] = 0
+    cache_scale: float = Field(1.0, ge=0.01, le=100)
 
 
 class CommonConfig(Section):

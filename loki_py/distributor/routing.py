@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 import numpy as np
 
+from loki_py.base.runtime.caches import CACHES
 from loki_py.base.runtime.generations import GenerationCache
 from loki_py.cluster.protocols import TenantShards
 from loki_py.config.limits import Overrides
@@ -18,6 +19,9 @@ from loki_py.ring.shards import ShardCache
 
 TOKENS_MAX = 100_000
 """How many streams fill one of the two dictionaries of the ring token cache."""
+TOKENS_BYTES_MAX = 128 << 20
+_TOKEN_BYTES = 150
+"""The memory of a cached token, without the text of its labels."""
 
 
 class Routes(NamedTuple):
@@ -41,7 +45,12 @@ class Router:
         self._shards = ShardCache()
         self._overrides, self._loads = overrides, loads
         self._busy = BusyStreams(overrides, monotonic_ns)
-        self._tokens = GenerationCache[tuple[str, str], int](TOKENS_MAX)
+        self._tokens = GenerationCache[tuple[str, str], int](
+            TOKENS_MAX,
+            size_bytes_max=CACHES.scaled(TOKENS_BYTES_MAX),
+            bytes_of=lambda key, _: _TOKEN_BYTES + len(key[1]),
+        )
+        CACHES.add("label_sets", self._tokens)
         self._ring: ReplicaTable | None = None
         self._instances: Mapping[str, InstanceDesc] = {}
 

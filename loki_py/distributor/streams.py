@@ -7,6 +7,7 @@ from itertools import pairwise
 
 import msgspec
 
+from loki_py.base.runtime.caches import CACHES
 from loki_py.base.runtime.generations import GenerationCache
 from loki_py.config.limits import Limits, PolicySelector
 from loki_py.distributor import refusals
@@ -29,8 +30,13 @@ Each `Limits` object has its own such cache.
 """
 TABLES_MAX = 64
 """The maximum number of distinct sets of limits that have a label set cache."""
+CACHED_BYTES_MAX = 256 << 20
+"""The limit of all these caches together."""
 POLICY_LIMITS_MAX = 1_000
 """The maximum number of cached results of `under_policy`."""
+
+_KEY_BYTES = 128
+"""The memory of a cached key, without the text of its labels."""
 
 _CHARACTER_BYTES_MAX = 4
 """The maximum size of a UTF-8 character."""
@@ -75,6 +81,12 @@ class StreamResolver:
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
         self._tables: dict[int, _Table] = {}
+        self.size_bytes_max = CACHES.scaled(CACHED_BYTES_MAX)
+        CACHES.add("label_sets", self)
+
+    @property
+    def size_bytes(self) -> int:
+        return sum(table.cache.size_bytes for table in self._tables.copy().values())
 
     def resolve(
         self, streams: Sequence[LabelSet], limits: Limits
@@ -84,26 +96,39 @@ class StreamResolver:
         if table is None:
             if len(self._tables) >= TABLES_MAX:
                 self._tables.clear()
-            table = self._tables[id(limits)] = _Table(limits, self._clock)
-        return table.resolve(streams)
+            table = _Table(limits, self._clock, self.size_bytes_max)
+            self._tables[id(limits)] = table
+        found = table.cache.find_young(map(id, streams))
+        if all(found):
+            return found  # type: ignore[return-value]
+        if self.size_bytes > self.size_bytes_max:
+            self._tables = {id(limits): table}
+        return table.completed(found, streams)
 
 
 class _Table:
     """The cache of resolved label sets for one `Limits` object."""
 
-    def __init__(self, limits: Limits, clock: Callable[[], float]) -> None:
+    def __init__(
+        self, limits: Limits, clock: Callable[[], float], bytes_max: int
+    ) -> None:
         self._limits = limits
         self._policies = _policies_of(limits)
         self._enforces = bool(limits.enforced_labels or limits.policy_enforced_labels)
         # Each stream has two keys: the id of the pushed label set (the decoder returns
         # one object per distinct raw string), and the text of the stored label set.
-        self._cache = GenerationCache[int | str, ResolvedStream](2 * STREAMS_MAX, clock)
+        self.cache = GenerationCache[int | str, ResolvedStream](
+            2 * STREAMS_MAX,
+            clock,
+            size_bytes_max=bytes_max,
+            bytes_of=lambda _, each: _KEY_BYTES + len(each.labels.text),
+        )
 
-    def resolve(self, streams: Sequence[LabelSet]) -> list[ResolvedStream]:
-        found = self._cache.find_young(map(id, streams))
-        if all(found):
-            return found  # type: ignore[return-value]
-        if self._cache.rotate_if_due():
+    def completed(
+        self, found: list[ResolvedStream | None], streams: Sequence[LabelSet]
+    ) -> list[ResolvedStream]:
+        """Resolve the streams that were not `found` in the young generation."""
+        if self.cache.rotate_if_due():
             found = [None] * len(streams)
         return [
             known or self._cached(new)
@@ -111,9 +136,9 @@ class _Table:
         ]
 
     def _cached(self, source: LabelSet) -> ResolvedStream:
-        resolved = self._cache.find(id(source)) or self._resolved(source)
-        self._cache.put(id(source), resolved)
-        self._cache.put(resolved.labels.text, resolved)
+        resolved = self.cache.find(id(source)) or self._resolved(source)
+        self.cache.put(id(source), resolved)
+        self.cache.put(resolved.labels.text, resolved)
         return resolved
 
     def _resolved(self, source: LabelSet) -> ResolvedStream:
@@ -123,7 +148,7 @@ class _Table:
         if limits.discover_service_name and not is_own and SERVICE_NAME not in given:
             pair = SERVICE_NAME, _service_of(given, limits.discover_service_name)
             labels = LabelSet(tuple(sorted((*source.pairs, pair))))
-        if (equal := self._cache.find(labels.text)) is not None:
+        if (equal := self.cache.find(labels.text)) is not None:
             labels = equal.labels
         policy = ""
         for name, matchers in self._policies:

@@ -13,6 +13,7 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
+from loki_py.base.runtime.caches import CACHES
 from loki_py.base.runtime.lru import Lru
 from loki_py.errors import CorruptData
 from loki_py.ingester.blockstore import LocalFile, TenantPart
@@ -45,6 +46,9 @@ SELECTED_DIGESTS_MAX = 200_000
 
 Dashboards and paged queries select the same streams repeatedly.
 """
+
+TENANTS_MAX = 10_000
+"""For this many tenants, new combined digests of files replace the earlier ones."""
 
 ENTRY_DIGESTS = 40
 """The overhead of each cached head or file, counted as this many digests."""
@@ -111,18 +115,18 @@ class DigestCache:
 
     def __init__(self) -> None:
         self._cached = Lru[RangeDigests](
-            CACHED_DIGESTS_MAX, name="digests", unit_bytes=DIGEST_BYTES
+            CACHES.scaled(CACHED_DIGESTS_MAX), name="digests", unit_bytes=DIGEST_BYTES
         )
         self._heads = Lru[_States](
-            CACHED_DIGESTS_MAX,
+            CACHES.scaled(CACHED_DIGESTS_MAX),
             name="digests",
             unit_bytes=DIGEST_BYTES,
             idle_s_max=HEAD_IDLE_S_MAX,
         )
         self._selected = Lru[RangeDigests](
-            SELECTED_DIGESTS_MAX, name="digests", unit_bytes=DIGEST_BYTES
+            CACHES.scaled(SELECTED_DIGESTS_MAX), name="digests", unit_bytes=DIGEST_BYTES
         )
-        self._joined: dict[str, _Key] = {}
+        self._joined = Lru[_Key](TENANTS_MAX)
 
     def range_digests_of(
         self, snapshot: Snapshot, count_max: int
@@ -189,7 +193,7 @@ class DigestCache:
             parts.append(replace(digests, stream=part.refs[digests.stream]))
         digests = _by_stream(added(parts))
         self._cached.drop(self._joined.get(snapshot.tenant))
-        self._joined[snapshot.tenant] = key
+        self._joined.put(snapshot.tenant, key)
         self._cached.put(key, digests, _size_of(digests))
         return digests
 

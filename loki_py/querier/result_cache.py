@@ -21,6 +21,7 @@ import msgspec
 import numpy as np
 
 from loki_py.base.encoding.typed_json import unpacked
+from loki_py.base.runtime.caches import CACHES
 from loki_py.base.runtime.clock import Clock, SystemClock
 from loki_py.base.runtime.lru import Lru
 from loki_py.cluster.replicas.partials import decode_partials, encode_partial
@@ -37,6 +38,7 @@ from loki_py.querier.plan.tasks import ScanTask
 from loki_py.scan.fragments import Fragment
 from loki_py.scan.spec import ReadStats
 from loki_py.storage.cache import (
+    ENTRY_BYTES,
     Cache,
     EmbeddedCache,
     TieredCache,
@@ -104,8 +106,9 @@ class ResultCache:
         clock: Clock | None = None,
     ) -> None:
         self._clock = clock or SystemClock()
-        self.objects = Lru[Any](bytes_max // 2, name="results")
-        self._near = EmbeddedCache(bytes_max // 2, name="results")
+        half_bytes = CACHES.scaled(bytes_max) // 2
+        self.objects = Lru[Any](half_bytes, name="results")
+        self._near = EmbeddedCache(half_bytes, name="results", entry_bytes=ENTRY_BYTES)
         self._all: Cache = self._near if far is None else TieredCache(self._near, far)
 
     @property

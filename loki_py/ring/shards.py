@@ -13,6 +13,7 @@ from collections import Counter
 import mmh3
 import numpy as np
 
+from loki_py.base.runtime.caches import CACHES
 from loki_py.base.runtime.lru import Lru
 from loki_py.model.group_batch import WHOLE_RING
 from loki_py.ring.desc import InstanceDesc
@@ -32,7 +33,7 @@ class ShardCache:
 
     def __init__(self) -> None:
         self._ring: ReplicaTable | None = None
-        self._shards = Lru[ReplicaTable](CACHED_BYTES_MAX, name="shards")
+        self._shards = Lru[ReplicaTable](CACHES.scaled(CACHED_BYTES_MAX), name="shards")
 
     def shard_at(self, ring: ReplicaTable, token: int, size: int) -> ReplicaTable:
         """Return the table of a shard, which has at least one whole replica set."""

@@ -29,6 +29,9 @@ _HEAD = struct.Struct("<4s16sII")
 FRAME_BYTES = _HEAD.size
 """The size of the header that precedes each payload."""
 
+ENTRY_BYTES = 280
+"""What Python needs for an entry in memory. A small result has a quarter of that."""
+
 
 class Cache(Protocol):
     """Maps keys to bytes, and evicts them when full. Thread-safe; no method raises.
@@ -91,14 +94,18 @@ def decode_value(key: bytes, value: bytes) -> bytes | None:
 
 
 class EmbeddedCache(Lru[bytes]):
-    """A `Cache` in memory; both keys and values count towards its size limit."""
+    """A `Cache` in memory; an entry counts as its key, its value and `entry_bytes`."""
+
+    def __init__(self, bytes_max: int, *, name: str = "", entry_bytes: int = 0) -> None:
+        super().__init__(bytes_max, name=name)
+        self._entry_bytes = entry_bytes
 
     def get_many(self, keys: Sequence[bytes]) -> Mapping[bytes, bytes]:
         return {key: value for key in keys if (value := self.get(key)) is not None}
 
     def put_many(self, values: Mapping[bytes, bytes]) -> None:
         for key, value in values.items():
-            self.put(key, value, len(key) + len(value))
+            self.put(key, value, len(key) + len(value) + self._entry_bytes)
 
     def forget(self, keys: Sequence[bytes]) -> None:
         for key in keys:

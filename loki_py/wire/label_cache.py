@@ -6,23 +6,25 @@ from itertools import compress
 from operator import not_
 
 from loki_py.base.encoding.expansion import LABEL_SET_BYTES, Reserve, unreserved
+from loki_py.base.runtime.caches import CACHES
 from loki_py.base.runtime.generations import GenerationCache
 from loki_py.model.labels import LabelSet
 
 KEYS_MAX = 100_000
 """The maximum number of keys in each of the cache's two tables, young and old."""
+CACHED_BYTES_MAX = 384 << 20
+"""The limit of both tables; keys of up to about 500 bytes reach KEYS_MAX first."""
 PAIRS_MAX = 20_000
 """The maximum number of label pairs that are interned for label sets to share."""
 KEY_BYTES_MAX = 4096
 """The maximum size of a cached key; longer keys are parsed each time."""
 _PARSED_COPIES = 8
 """About how many times its size a key takes as pairs and as canonical text."""
+_ENTRY_BYTES = 400
 
 
 class LabelCache:
     """A bounded cache that retains recently used keys.
-
-    At most twice KEYS_MAX keys of at most KEY_BYTES_MAX bytes are held.
 
     Args:
         clock: returns seconds.
@@ -31,7 +33,13 @@ class LabelCache:
     def __init__(
         self, *, keys_max: int = KEYS_MAX, clock: Callable[[], float] = time.monotonic
     ) -> None:
-        self._cache = GenerationCache[bytes, LabelSet](keys_max, clock)
+        self._cache = GenerationCache[bytes, LabelSet](
+            keys_max,
+            clock,
+            size_bytes_max=CACHES.scaled(CACHED_BYTES_MAX),
+            bytes_of=_bytes_of,
+        )
+        CACHES.add("label_sets", self._cache)
         self._pairs: dict[tuple[str, str], tuple[str, str]] = {}
 
     def get_all(
@@ -73,3 +81,7 @@ class LabelCache:
         if len(key) <= KEY_BYTES_MAX:
             self._cache.rotate_if_due()
             self._cache.put(key, labels)
+
+
+def _bytes_of(key: bytes, _labels: LabelSet) -> int:
+    return _ENTRY_BYTES + 3 * len(key)  # the key, the pairs and the canonical text

@@ -1,5 +1,8 @@
 """`StreamResolver` caches a stream while it receives pushes, and then expires it."""
 
+import pytest
+
+from loki_py.base.runtime.caches import CACHES
 from loki_py.base.runtime.generations import GENERATION_S
 from loki_py.config.limits import Limits
 from loki_py.distributor.streams import StreamResolver
@@ -43,3 +46,15 @@ def test_equal_label_sets_share_one_result_across_cache_generations():
     one, other = resolver.resolve([labels("web"), old], limits)
 
     assert one.labels is other.labels
+
+
+def test_tenants_with_their_own_limits_share_one_bound(monkeypatch):
+    monkeypatch.setattr(CACHES, "scale", 0.001)
+    resolver, sizes = StreamResolver(), []
+
+    for limits in [Limits() for _ in range(10)]:
+        for number in range(100):
+            resolver.resolve([labels(f"{number:0500}")], limits)
+            sizes.append(resolver.size_bytes)
+
+    assert max(sizes) == pytest.approx(resolver.size_bytes_max, rel=0.02)

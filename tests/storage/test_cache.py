@@ -1,6 +1,7 @@
 """Caches (validation, eviction, circuit breaker), range reads and S3 settings."""
 
 import threading
+import tracemalloc
 
 import pytest
 from fakes.memory_store import MemoryStore
@@ -13,6 +14,7 @@ from loki_py.config.storage_schema import BackoffConfig, S3Config
 from loki_py.errors import ObjectNotFound, TruncatedData
 from loki_py.storage import caching
 from loki_py.storage.cache import (
+    ENTRY_BYTES,
     FRAME_BYTES,
     CacheMetrics,
     EmbeddedCache,
@@ -87,6 +89,17 @@ def test_embedded_cache_evicts_the_least_recently_used():
 
     assert set(cache.get_many(keys)) == {keys[0], keys[2], keys[3]}
     assert cache.size == 3 * 116
+
+
+def test_small_entries_take_about_the_memory_that_is_counted():
+    cache = EmbeddedCache(1 << 20, entry_bytes=ENTRY_BYTES)
+    tracemalloc.start()
+    for number in range(10_000):
+        cache.put_many({number.to_bytes(16): number.to_bytes(50)})
+    used_bytes, _ = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+
+    assert used_bytes == pytest.approx(cache.size, rel=0.4)
 
 
 def test_embedded_cache_never_exceeds_its_bound():

@@ -6,6 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from loki_py.base.runtime.caches import CACHES
 from loki_py.base.runtime.generations import GENERATION_S
 from loki_py.errors import RequestRejected
 from loki_py.model.labels import LabelSet
@@ -126,3 +127,14 @@ def test_text_without_escapes_is_accepted_or_refused_as_by_the_full_parser():
         assert outcome(parse_labels, text) == outcome(
             lambda text: LabelSet.of(_Parser(text).pairs()), text
         )
+
+
+@pytest.mark.parametrize(("length", "is_kept"), [(10, True), (4_000, False)])
+def test_cache_holds_fewer_long_keys(monkeypatch, length, is_kept):
+    monkeypatch.setattr(CACHES, "scale", 0.001)
+    cache, keys = LabelCache(), [bytes([number]) * length for number in range(100)]
+
+    for key in keys:
+        cache.put(key, LabelSet.of({"a": "b"}))
+
+    assert (cache.find(keys[0]) is not None) == is_kept

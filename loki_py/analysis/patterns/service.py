@@ -26,6 +26,7 @@ from loki_py.analysis.patterns.store import (
     files_of,
 )
 from loki_py.analysis.patterns.table import SAMPLES_MAX, PatternTable
+from loki_py.base.runtime.caches import CACHES
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import end_task, report_failure, supervise
@@ -105,6 +106,7 @@ class PatternService:
         self._writer = writer
         self._left_out = left_out
         self._table = PatternTable()
+        CACHES.add("patterns", self._table)
         # Files that wait for the object store; only the thread changes them.
         self._waiting: dict[str, PatternFile] = {}
         self._persisting = asyncio.Lock()

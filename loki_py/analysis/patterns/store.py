@@ -20,6 +20,7 @@ from loki_py.base.encoding.parquet_check import (
     with_check,
 )
 from loki_py.base.encoding.writer_options import PARQUET_OPTIONS
+from loki_py.base.runtime.caches import CACHES
 from loki_py.base.runtime.clock import new_ulid
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.lru import Lru
@@ -156,7 +157,9 @@ class PatternStore:
     def __init__(self, store: ObjectStore) -> None:
         self._store = store
         self._pool = ThreadPoolExecutor(READ_THREADS, thread_name_prefix="patterns")
-        self._cache = Lru[PatternFile](CACHE_BYTES_MAX, name="pattern_files")
+        self._cache = Lru[PatternFile](
+            CACHES.scaled(CACHE_BYTES_MAX), name="pattern_files"
+        )
 
     def close(self) -> None:
         """End the threads; running reads are finished."""

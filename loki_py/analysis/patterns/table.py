@@ -29,6 +29,10 @@ SAMPLES_MAX = 1_000_000
 """Maximum counts (one per cluster and time interval) in the table; beyond it, lines
 that would need a new count are not counted."""
 
+CLUSTER_BYTES = 1_700
+SAMPLE_BYTES = 100
+"""About how much memory a cluster takes with its part of the tree, and a count."""
+
 
 class PatternTable:
     """Holds one `Drain` tree for each tenant, stream and level.
@@ -48,6 +52,14 @@ class PatternTable:
 
     def __len__(self) -> int:
         return self._clusters
+
+    @property
+    def size_bytes(self) -> int:
+        return self._clusters * CLUSTER_BYTES + self.samples_count * SAMPLE_BYTES
+
+    @property
+    def size_bytes_max(self) -> int:
+        return CLUSTERS_MAX * CLUSTER_BYTES + SAMPLES_MAX * SAMPLE_BYTES
 
     def add(
         self,

@@ -1,6 +1,6 @@
 """What every running process has: a clock, logs, metrics and a life cycle.
 
-Reading order: `clock`, `logs`, `metrics`, `loop_lag`, `lru`, `generations`, `tasks`,
-`shared_calls`, `supervisor`, `reloading`, `mirror`, `lifecycle`, `checkpoints`,
-`tracebacks`, `scheduler`, `lanes`.
+Reading order: `clock`, `logs`, `metrics`, `loop_lag`, `caches`, `lru`, `generations`,
+`tasks`, `shared_calls`, `supervisor`, `reloading`, `mirror`, `lifecycle`,
+`checkpoints`, `tracebacks`, `scheduler`, `lanes`.
 """

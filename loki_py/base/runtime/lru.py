@@ -5,20 +5,18 @@ import threading
 import time
 from collections import OrderedDict
 from collections.abc import Callable, Hashable
-from typing import Any, Generic, TypeVar
-from weakref import WeakSet
+from typing import Generic, TypeVar
+
+from loki_py.base.runtime.caches import CACHES
 
 T = TypeVar("T")
-
-_named: "WeakSet[Lru[Any]]" = WeakSet()
-_naming = threading.Lock()
 
 
 class Lru(Generic[T]):
     """A thread-safe LRU cache; each value has a size, in the unit of `size_max`.
 
     Args:
-        name: if set, `named_caches` has it; several caches may share a name.
+        name: if set, the metrics show the cache under this name.
         unit_bytes: how much memory one unit of size stands for.
         idle_s_max: `put` and `trim` evict the values that were unused for this long.
         on_evict: called, under the lock, with each value that is evicted or too large
@@ -39,15 +37,21 @@ class Lru(Generic[T]):
     ) -> None:
         self.size = 0
         self.size_max = size_max
-        self.name = name
-        self.unit_bytes = unit_bytes
+        self._unit_bytes = unit_bytes
         self._idle_s_max = idle_s_max
         self._on_evict = on_evict
         self._lock = threading.RLock()
         self._entries: OrderedDict[Hashable, tuple[T, int, float]] = OrderedDict()
         if name:
-            with _naming:
-                _named.add(self)
+            CACHES.add(name, self)
+
+    @property
+    def size_bytes(self) -> int:
+        return self.size * self._unit_bytes
+
+    @property
+    def size_bytes_max(self) -> int:
+        return self.size_max * self._unit_bytes
 
     def get(self, key: Hashable) -> T | None:
         """Return the key's value and mark it as used; None if it is not cached."""
@@ -99,9 +103,3 @@ class Lru(Generic[T]):
         with self._lock:
             self._entries.clear()
             self.size = 0
-
-
-def named_caches() -> list[Lru[Any]]:
-    """Return the caches of this process that have a name, for its metrics."""
-    with _naming:
-        return [*_named]

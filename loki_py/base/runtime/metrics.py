@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from functools import cache
-from typing import Any
 
 from prometheus_client import (
     CollectorRegistry,
@@ -21,8 +20,9 @@ from prometheus_client import (
 )
 from prometheus_client.registry import Collector
 
+from loki_py.base.runtime.caches import CACHES, SizedCache
 from loki_py.base.runtime.logs import LogLevel
-from loki_py.base.runtime.lru import Lru, named_caches
+from loki_py.base.runtime.lru import Lru
 
 TENANTS_MAX = 10_000
 """Only this many of the most recently active tenants have their own series."""
@@ -89,10 +89,10 @@ def new_registry(version: str) -> CollectorRegistry:
     PlatformCollector(registry=registry)
     GCCollector(registry=registry)
     text = "Bytes in each cache in memory."
-    registry.register(_by_cache("loki_py_cache_bytes", text, lambda lru: lru.size))
+    registry.register(_by_cache("loki_py_cache_bytes", text, lambda c: c.size_bytes))
     text = "Bytes that each cache in memory may hold."
     registry.register(
-        _by_cache("loki_py_cache_limit_bytes", text, lambda lru: lru.size_max)
+        _by_cache("loki_py_cache_limit_bytes", text, lambda c: c.size_bytes_max)
     )
     build = Info("loki_build", "The version of this process.", registry=registry)
     build.info({"version": version, "pythonversion": platform.python_version()})
@@ -114,13 +114,13 @@ class Refreshed(Collector):
         return self.metric.collect()
 
 
-def _by_cache(name: str, text: str, size_of: Callable[[Lru[Any]], int]) -> Refreshed:
+def _by_cache(name: str, text: str, size_of: Callable[[SizedCache], int]) -> Refreshed:
     gauge = Gauge(name, text, ["cache"], registry=None)
 
     def refresh() -> None:
         sums = defaultdict[str, int](int)
-        for each in named_caches():
-            sums[each.name] += size_of(each) * each.unit_bytes
+        for label, each in CACHES.named():
+            sums[label] += size_of(each)
         for label, size_bytes in sums.items():
             gauge.labels(label).set(size_bytes)
 

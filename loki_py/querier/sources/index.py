@@ -17,6 +17,7 @@ from typing import TypeVar
 
 import pyarrow as pa
 
+from loki_py.base.runtime.caches import CACHES
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.lru import Lru
@@ -202,7 +203,7 @@ class StoreIndex:
         self._pool = pool
         self._refresh_ns = refresh_ns
         self._ahead_ns = ahead_ns
-        self._tenants: Lru[TenantIndex] = Lru(INDEX_BYTES_MAX, name="index")
+        self._tenants = Lru[TenantIndex](CACHES.scaled(INDEX_BYTES_MAX), name="index")
 
     def is_prepared(self, tenant: str, start_ns: int = _FIRST_NS) -> bool:
         """Return whether a read from `start_ns` can use the index as it is."""
@@ -386,7 +387,7 @@ class StoreIndex:
     def _cache(self, tenant: str, index: TenantIndex) -> None:
         """Cache a table with its current size; an oversized table evicts all others."""
         size_bytes = max(index.size_bytes, INDEX_BYTES_MAX // TENANTS_MAX)
-        self._tenants.put(tenant, index, min(size_bytes, INDEX_BYTES_MAX))
+        self._tenants.put(tenant, index, min(size_bytes, self._tenants.size_max))
 
     def _call(self, function: Callable[[], T]) -> "asyncio.Future[T]":
         try:

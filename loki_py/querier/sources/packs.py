@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
 
+from loki_py.base.runtime.caches import CACHES
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.lru import Lru
 from loki_py.base.runtime.scheduler import TENANTS_AT_ONCE, FairThreadPool
@@ -97,10 +98,14 @@ class StoreReader:
             REQUESTS_MAX * TENANTS_AT_ONCE, each_max=REQUESTS_MAX, name="request"
         )
         self._packs = Lru[Pack](
-            FOOTERS_BYTES_MAX, name="footers", idle_s_max=FOOTER_IDLE_S_MAX
+            CACHES.scaled(FOOTERS_BYTES_MAX),
+            name="footers",
+            idle_s_max=FOOTER_IDLE_S_MAX,
         )
         self._rollups = Lru[RollupTable](
-            ROLLUPS_BYTES_MAX, name="rollups", idle_s_max=FOOTER_IDLE_S_MAX
+            CACHES.scaled(ROLLUPS_BYTES_MAX),
+            name="rollups",
+            idle_s_max=FOOTER_IDLE_S_MAX,
         )
         self.index = StoreIndex(
             store, clock, self._index_pool, refresh_ns=refresh_ns, ahead_ns=ahead_ns
