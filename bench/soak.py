@@ -2,12 +2,13 @@
 
     soak.py                    90 minutes: three members, etcd, MinIO and memcached
             --minutes 240 --tenants 500 --agents 1000
+            --turnover 1       a tenth of the new pods, tenants, queries and failures
             --folder DIR       keep the data and the logs
 
-Agents push while their pods are replaced; dashboards, tails and rules read. Every fifth
-tenant has a short retention. The last member has workers; it and one other are killed
-together and started again. Prints a JSON line for each minute and for each check. Exits
-with status 1 if a check fails.
+Agents push while pods and tenants are replaced; dashboards, users, tails and rules
+read. Every fifth tenant has a short retention. The last member has workers; it and one
+other are killed together and started again. Prints a JSON line for each minute and for
+each check. Exits with status 1 if a check fails.
 """
 
 import argparse
@@ -23,16 +24,24 @@ from pathlib import Path
 import uvloop
 
 from bench.support.client import report
-from bench.support.soak_checks import count_checks, level_checks, log_check, sample_of
+from bench.support.soak_checks import (
+    WORK_MIB,
+    ceiling_check,
+    count_checks,
+    growth_check,
+    level_checks,
+    log_check,
+    sample_of,
+)
 from bench.support.soak_load import Load
 from launcher.cluster import LocalCluster
 from launcher.ports import free_port
 
 MEMBERS = 3
+TURNOVER_MAX = 20
 SAMPLES = 90
-PHASES = 5
-"""Samples take turns among this many moments of their minute. Members release free
-memory about once a minute, so a fixed moment would see only highs, or only lows."""
+CYCLE = 30
+"""After this many samples, flushes, merges and collections are in the same phase."""
 
 AGES = {
     "ingester.head_max_age": 2,
@@ -49,6 +58,8 @@ SETTINGS = {
     "ingester.hot_tier_size": "128MB",
     "ingester.unordered_writes_window": "1h",
     "pattern_ingester.enabled": "true",
+    "server.cache_scale": "0.01",  # so that the caches fill in the first half
+    **{key: f"{mib}MB" for key, mib in WORK_MIB.items()},
 }
 
 
@@ -80,20 +91,23 @@ async def soak(cluster: LocalCluster, load: Load) -> list[dict]:
     cancel = asyncio.current_task().cancel  # so that the servers are stopped too
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, cancel)
     async with asyncio.TaskGroup() as tasks:
-        tasks.create_task(load.run(urls))
+        tasks.create_task(load.run([*urls, urls[-1]]))  # its workers need more load
         tasks.create_task(crash(cluster, load))
         begin_s = time.monotonic()
         for tick in range(1, SAMPLES + 1):
-            due_s = (tick - tick % PHASES / PHASES) * load.tick_s
-            await asyncio.sleep(begin_s + due_s - time.monotonic())
+            due_s = begin_s + tick * load.tick_s
             with contextlib.suppress(OSError, AssertionError):  # a member is down
-                samples.append(sample := await asyncio.to_thread(sample_of, cluster))
-                minute = round(due_s / 60, 1)
-                report(measured="sample", minute=minute, **sample, **load.counts)
+                sample = {"minute": round(tick * load.tick_s / 60, 2)}
+                sample |= await asyncio.to_thread(sample_of, cluster, due_s)
+                samples.append(sample)
+                report(measured="sample", **sample, **load.counts)
+            await asyncio.sleep(due_s - time.monotonic())
     return [
         *await load.checks(),
         *await count_checks(urls, load),
         *level_checks(samples),
+        growth_check(samples[-SAMPLES // 2 :], CYCLE),
+        ceiling_check(samples),
         log_check(cluster),
     ]
 
@@ -103,7 +117,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--minutes", type=float, default=90)
     parser.add_argument("--tenants", type=int, default=50)
     parser.add_argument("--agents", type=int, default=100)
-    parser.add_argument("--turnover", type=float, default=1)
+    parser.add_argument("--turnover", type=float, default=10)
     parser.add_argument("--workers", type=int, default=2, help="of the last member")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--folder", type=Path, help="a new directory")
@@ -114,6 +128,8 @@ def arguments() -> argparse.Namespace:
     args = parser.parse_args()
     if args.minutes < 3:
         parser.error("--minutes must be at least 3, so that rules are evaluated")
+    if not 0 < args.turnover <= TURNOVER_MAX:
+        parser.error(f"--turnover must be above 0, and at most {TURNOVER_MAX}")
     if not 1 <= args.tenants <= args.agents:
         parser.error("--tenants must be between 1 and --agents")
     if args.folder and args.folder.exists():

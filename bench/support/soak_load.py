@@ -27,7 +27,7 @@ NEW_PODS = 0.05
 """The share of the pods that is replaced in each tick."""
 NEW_TENANTS = 0.01
 """Likewise, of the tenants."""
-NEW_QUERY_S = 10
+NEW_QUERY_S = 5
 FAILURE_S = 20
 TAIL_S = 200
 """The turnover multiplies the two shares above, and divides these three times."""

@@ -12,7 +12,13 @@ import pytest
 from fakes.required import require
 
 from bench.support.server import Server
-from bench.support.soak_checks import NOISE, count_checks, level_checks
+from bench.support.soak_checks import (
+    NOISE,
+    ceiling_check,
+    count_checks,
+    growth_check,
+    level_checks,
+)
 from bench.support.stores import Store
 
 PROGRAM = Path(__file__).parents[2] / "bench" / "soak.py"
@@ -29,13 +35,31 @@ def test_only_lasting_growth_in_the_second_half_is_a_problem():
     assert growing_of([*[100] * 85, *[900] * 5]) == []
 
 
+@pytest.mark.parametrize(("rate", "problem"), [(0.09, ""), (0.11, "memory grows")])
+def test_slow_growth_is_found_under_large_cycles(rate, problem):
+    samples = [
+        {"minute": n, "anonymous_mib": [200, 300 + rate * n + 5 * (n % 15) - n % 10]}
+        for n in range(45)
+    ]
+
+    check = growth_check(samples, 30)
+
+    assert (check["mib_per_minute"], check["problem"]) == ([0, rate], problem)
+
+
+@pytest.mark.parametrize(("peak", "problem"), [(900, ""), (901, "exceeded")])
+def test_one_peak_above_the_ceiling_is_a_problem(peak, problem):
+    samples = [{"highest_mib": [1, n], "ceiling_mib": [5, 900]} for n in (1, peak, 1)]
+
+    assert ceiling_check(samples)["problem"] == problem
+
+
 @pytest.mark.slow
 async def test_missing_extra_and_unexpired_lines_are_problems():
     second = int(time.time()) - 300
 
     async def problem_of(acknowledged, **retention_s):
         load = SimpleNamespace(
-            tenants=["a"],
             acknowledged={"a": Counter({second: acknowledged})},
             retention_s=retention_s,
         )
@@ -59,7 +83,7 @@ def test_short_soak_has_exact_counts():
     """Resources are not level yet after three minutes."""
     for program in ("etcd", "minio", "memcached"):
         require(program)
-    options = "--minutes=3", "--tenants=5", "--agents=10"
+    options = "--minutes=3", "--tenants=5", "--agents=10", "--turnover=1"
 
     done = subprocess.run([sys.executable, PROGRAM, *options], capture_output=True)
 
