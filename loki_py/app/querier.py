@@ -75,7 +75,6 @@ class ReadPath:
         self,
         limits: Overrides,
         *,
-        results: ResultCache | None = None,
         shards: QueryShards | None = None,
         forward: Forward | None = None,
     ) -> Querier:
@@ -84,7 +83,7 @@ class ReadPath:
             self.executor,
             limits,
             self._clock,
-            results=results,
+            results=self.results,
             memory=self._memory,
             shards=shards,
             metrics=self._metrics,
@@ -112,9 +111,7 @@ def querier_component(
     own, overrides, clock = base.config.querier, base.overrides, base.clock
     cluster, executor = ingesters.cluster, reads.executor
     limits = reads.limits
-    querier = reads.new_querier(
-        limits, results=reads.results, shards=ingesters.shards, forward=forward
-    )
+    querier = reads.new_querier(limits, shards=ingesters.shards, forward=forward)
     backlogs = reads.new_querier(overrides).reading(ingesters.backlog_source)
     tails = TailQuerier(
         ingesters.feed,

@@ -105,7 +105,7 @@ def ruler_component(
     """Construct the ruler; raise ConfigInvalid if a relabelling step is invalid."""
     own, store, clock = base.config.ruler, base.store.store, base.clock
     ring = cluster.rings.rulers if cluster else None
-    queries = RuleQueries(reads.new_querier(base.overrides, results=reads.results))
+    queries = RuleQueries(reads.new_querier(base.overrides))
     folder = base.config.ruler_storage.local.directory
     groups = RuleStore(store, Path(folder) if folder else None)
     notifier, writer = _notifier_of(base), _writer_of(base)

@@ -227,9 +227,7 @@ def _base_of(setup: Setup, main: Link, environment: Environment) -> Base:
 
 
 def _panel_calls_of(ingesters: Ingesters, reads: ReadPath) -> PanelCalls:
-    querier = reads.new_querier(
-        reads.limits, results=reads.results, shards=ingesters.shards
-    )
+    querier = reads.new_querier(reads.limits, shards=ingesters.shards)
     allowing_partial = querier.reading(ingesters.partial_source or ingesters.source)
     return PanelCalls({"complete": querier, "partial": allowing_partial})
 

@@ -21,4 +21,5 @@ def test_scale_multiplies_every_limit(workers):
     scaled = limits_of({"server.workers": workers, "server.cache_scale": 0.25})
 
     assert default["index"] == 512 * (1 + workers)
+    assert default["results"] == 128 * (1 + workers)
     assert scaled == pytest.approx({k: mib / 4 for k, mib in default.items()}, abs=0.1)
