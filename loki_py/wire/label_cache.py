@@ -63,8 +63,10 @@ class LabelCache:
         ]
 
     def _parsed(self, key: bytes, parse: Callable[[bytes], LabelSet]) -> LabelSet:
-        labels = self._with_interned_pairs(parse(key))
-        self.put(key, labels)
+        labels = parse(key)
+        if len(key) <= KEY_BYTES_MAX:
+            labels = self._with_interned_pairs(labels)
+            self.put(key, labels)
         return labels
 
     def _with_interned_pairs(self, labels: LabelSet) -> LabelSet:
@@ -79,7 +81,8 @@ class LabelCache:
 
     def put(self, key: bytes, labels: LabelSet) -> None:
         if len(key) <= KEY_BYTES_MAX:
-            self._cache.rotate_if_due()
+            if self._cache.rotate_if_due():
+                self._pairs.clear()  # or they would outlive their label sets
             self._cache.put(key, labels)
 
 

@@ -1,5 +1,6 @@
 """Label strings: the grammar and Prometheus' error messages."""
 
+import tracemalloc
 from itertools import product
 
 import pytest
@@ -138,3 +139,17 @@ def test_cache_holds_fewer_long_keys(monkeypatch, length, is_kept):
         cache.put(key, LabelSet.of({"a": "b"}))
 
     assert (cache.find(keys[0]) is not None) == is_kept
+
+
+@pytest.mark.parametrize("length", [1_000, 5_000])
+def test_evicted_and_uncached_label_sets_leave_no_pairs_behind(length):
+    cache = LabelCache(keys_max=10)
+
+    tracemalloc.start()
+    for number in range(1_000):
+        key = str(number).zfill(length).encode()
+        cache.get_all([key], lambda key: LabelSet.of({"pod": key.decode()}))
+    used_bytes, _ = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+
+    assert used_bytes < 200 * length
