@@ -42,6 +42,9 @@ COMPACT_TICKS = 15
 KINDS = (
     "lines", "panels", "queries", "refusals", "tailed", "rules", "alerts", "compactions"
 )  # fmt: skip
+TOO_MANY_SERIES = "400: maximum number of series"
+"""The right response to a query by pod, once a large tenant has had many."""
+
 RULES_PATH = "/loki/api/v1/rules/soak"
 RULES = """
 name: soak
@@ -255,7 +258,10 @@ class Load:
             await response_to(self._rng.choice(self._urls), request)
             self.counts[kind] += 1
         except (StatusError, OSError) as error:
-            self._failed(kind, error, begin_s)
+            if kind == "queries" and TOO_MANY_SERIES in str(error):
+                self.counts["refusals"] += 1
+            else:
+                self._failed(kind, error, begin_s)
 
     async def _send_invalid(self, request: Request) -> None:
         begin_s = time.monotonic()
