@@ -411,6 +411,7 @@ async def test_tenant_index_is_evicted_when_the_index_cache_is_full(
     await reader.select("u", scan())
 
     assert [reader.index.is_prepared(name, NOW) for name in "tu"] == [False, True]
+    assert reader.index.size_bytes > reader.index.size_bytes_max == 1
     assert len((await reader.select("t", scan())).fragments) == 1
 
 

@@ -203,7 +203,14 @@ class StoreIndex:
         self._pool = pool
         self._refresh_ns = refresh_ns
         self._ahead_ns = ahead_ns
-        self._tenants = Lru[TenantIndex](CACHES.scaled(INDEX_BYTES_MAX), name="index")
+        self.size_bytes_max = CACHES.scaled(INDEX_BYTES_MAX)
+        self._tenants = Lru[TenantIndex](self.size_bytes_max)
+        CACHES.add("index", self)
+
+    @property
+    def size_bytes(self) -> int:
+        """The size of all tables; a single one may exceed the limit."""
+        return sum(map(_size_bytes_of, self._tenants.values()))
 
     def is_prepared(self, tenant: str, start_ns: int = _FIRST_NS) -> bool:
         """Return whether a read from `start_ns` can use the index as it is."""
@@ -386,14 +393,18 @@ class StoreIndex:
 
     def _cache(self, tenant: str, index: TenantIndex) -> None:
         """Cache a table with its current size; an oversized table evicts all others."""
-        size_bytes = max(index.size_bytes, INDEX_BYTES_MAX // TENANTS_MAX)
-        self._tenants.put(tenant, index, min(size_bytes, self._tenants.size_max))
+        size_bytes = min(_size_bytes_of(index), self.size_bytes_max)
+        self._tenants.put(tenant, index, size_bytes)
 
     def _call(self, function: Callable[[], T]) -> "asyncio.Future[T]":
         try:
             return asyncio.get_running_loop().run_in_executor(self._pool, function)
         except RuntimeError:  # a listing has outlived its query, and the pool is closed
             raise NotReady("the querier is stopping") from None
+
+
+def _size_bytes_of(index: TenantIndex) -> int:
+    return max(index.size_bytes, INDEX_BYTES_MAX // TENANTS_MAX)
 
 
 def _first_key(tenant: str, first_day: int) -> str:
