@@ -89,7 +89,7 @@ def cache_mib_of(metric: str, text: str) -> dict[str, float]:
 
 
 def _ceiling_mib_of(pids: Sequence[int], cache_limits: dict[str, float]) -> int:
-    limits = *WORK_MIB.values(), *cache_limits.values()
+    limits = *WORK_MIB.values(), *cache_limits.values()  # with one copy of the heads
     return round(PROCESS_MIB * len(pids) + sum(limits))
 
 
