@@ -45,7 +45,7 @@ server:
   log_level: info                   # debug, info, warn, error
   log_format: logfmt                # or json
   workers: 0                        # further processes for pushes and queries, or auto
-  cache_scale: 1
+  cache_scale: 1                    # multiplies the limits of the caches in memory
 
 # If off, anyone who can connect may do everything. If on, every request but /ready and /docs
 # needs a token: `Authorization: Bearer …`, or as the password of basic authentication.
