@@ -58,7 +58,7 @@ SETTINGS = {
     "ingester.hot_tier_size": "128MB",
     "ingester.unordered_writes_window": "1h",
     "pattern_ingester.enabled": "true",
-    "server.cache_scale": "0.01",  # so that the caches fill in the first half
+    "server.cache_scale": "0.01",  # so that caches fill early
     **{key: f"{mib}MB" for key, mib in WORK_MIB.items()},
 }
 
