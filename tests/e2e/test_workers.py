@@ -218,7 +218,8 @@ def test_block_file_that_workers_cannot_open_is_flushed_by_the_main_process():
         until(lambda: metric(server, "loki_ingester_cuts_total"))
         next(server.data.glob("blocks/*.blocks")).unlink()
 
-        failed = call(server, "GET", "/loki/api/v1/query_range", query=ALL)
+        params = {"query": ALL, "start": START_NS, "end": END_NS}
+        failed = call(server, "GET", "/loki/api/v1/query_range", **params)
         call(server, "POST", "/flush")
 
         assert (failed.status, ".blocks is damaged" in failed.text) == (500, True)
