@@ -29,6 +29,7 @@ from loki_py.querier.sources import packs as reader_module
 from loki_py.querier.sources.packs import StoreReader
 from loki_py.scan.spec import Columns, ReadStats, Scan, Skipped
 from loki_py.storage.fetch import REQUESTS_MAX
+from loki_py.storage.inventory import keys_of
 
 S = 1_000_000_000
 NOW = 1_700_000_000 * S
@@ -413,6 +414,21 @@ async def test_tenant_index_is_evicted_when_the_index_cache_is_full(
     assert [reader.index.is_prepared(name, NOW) for name in "tu"] == [False, True]
     assert reader.index.size_bytes > reader.index.size_bytes_max == 1
     assert len((await reader.select("t", scan())).fragments) == 1
+
+
+async def test_own_flushes_count_against_the_index_cache(bucket, clock, monkeypatch):
+    monkeypatch.setattr("loki_py.querier.sources.index.INDEX_BYTES_MAX", 10_000)
+    reader = StoreReader(bucket.store, clock)
+    for tenant in "tu":
+        await reader.select(tenant, scan())
+    assert [reader.index.is_prepared(name, NOW) for name in "tu"] == [True, True]
+
+    for number in range(1, 6):
+        bucket.flush(entries(number))
+    for key in keys_of(bucket.store, "t", "index"):
+        reader.index.index_added("t", key, bucket.store.get(key))
+
+    assert [reader.index.is_prepared(name, NOW) for name in "tu"] == [True, False]
 
 
 async def test_labels_and_series_come_from_the_index(bucket, reader):

@@ -74,6 +74,12 @@ class Lru(Generic[T]):
                 self._on_evict(value)
             self.trim()
 
+    def resize(self, key: Hashable, value: T, size: int) -> None:
+        """Set the size of a value, unless it has been evicted or replaced."""
+        with self._lock:
+            if self.get(key) is value:
+                self.put(key, value, size)
+
     def trim(self) -> None:
         """Evict the values that are idle, or that exceed the size limit."""
         with self._lock:

@@ -228,6 +228,7 @@ class StoreIndex:
         index = self._tenants.get(tenant)
         if index is not None:
             index.add(key, data)
+            self._tenants.resize(tenant, index, self._charge_of(index))
 
     def refresh_listing(self, tenant: str | None = None) -> None:
         """Make the next read of a tenant, or of every tenant, list the index again."""
@@ -246,7 +247,7 @@ class StoreIndex:
         index = self._tenants.get(tenant)
         if index is None:
             index = TenantIndex()
-            self._cache(tenant, index)
+            self._tenants.put(tenant, index, self._charge_of(index))
         first_day = self._first_day(tenant, index, start_ns)
         if not self._is_fresh(index, first_day):
             async with index.refreshing:
@@ -256,8 +257,7 @@ class StoreIndex:
                     if changes == index.changes:
                         index.note_listed(first_day, now_ns)
                         self._drop_if_too_many_spare(tenant, index)
-            if self._tenants.get(tenant) is index:
-                self._cache(tenant, index)
+            self._tenants.resize(tenant, index, self._charge_of(index))
         return index
 
     def _first_day(self, tenant: str, index: TenantIndex, start_ns: int) -> int:
@@ -391,10 +391,9 @@ class StoreIndex:
         if spare > INDEX_FILES_SPARE_MAX and self._tenants.get(tenant) is index:
             self._tenants.drop(tenant)
 
-    def _cache(self, tenant: str, index: TenantIndex) -> None:
-        """Cache a table with its current size; an oversized table evicts all others."""
-        size_bytes = min(_size_bytes_of(index), self.size_bytes_max)
-        self._tenants.put(tenant, index, size_bytes)
+    def _charge_of(self, index: TenantIndex) -> int:
+        """Return a table's size in the cache; an oversized table evicts all others."""
+        return min(_size_bytes_of(index), self.size_bytes_max)
 
     def _call(self, function: Callable[[], T]) -> "asyncio.Future[T]":
         try:
