@@ -15,6 +15,7 @@ import grpc
 import msgspec
 
 from loki_py.base.runtime.tasks import Tasks
+from loki_py.base.runtime.tracebacks import drop_tracebacks
 from loki_py.cluster.protocols import (
     CALLS,
     POLLS_VERSION,
@@ -332,6 +333,9 @@ class GrpcIngester:
                         bound.reschedule(clock() + self._deadline_s)
             except TimeoutError:
                 raise InstanceLost(self.instance_id, "timed out") from None
+            except asyncio.CancelledError as error:
+                drop_tracebacks(error)  # `bound` refers to the task, which keeps it
+                raise
         return found
 
     async def _unary(
