@@ -108,6 +108,9 @@ def stored_rules(stored: GroupAlerts, rules: Sequence[RuleId]) -> Sequence[Store
 TENANTS_MAX = 1_000
 """Maximum tenants whose alerts are cached; the least recently used is evicted."""
 
+IDLE_S_MAX = 900
+"""A tenant's alerts leave the cache after this long without use."""
+
 _log = logger_of("ruler")
 
 
@@ -159,7 +162,9 @@ class StoredAlerts:
 
     def __init__(self, store: ObjectStore) -> None:
         self.store = store
-        self._read = Lru[dict[str, GroupAlerts | None]](TENANTS_MAX)
+        self._read = Lru[dict[str, GroupAlerts | None]](
+            TENANTS_MAX, idle_s_max=IDLE_S_MAX
+        )
 
     def of(self, tenant: str) -> Mapping[str, GroupAlerts | None]:
         """Return the alerts by `alerts_prefix`; None if an object is damaged.

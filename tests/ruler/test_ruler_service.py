@@ -4,6 +4,7 @@ import asyncio
 import threading
 import time
 from collections import Counter
+from types import SimpleNamespace
 
 import pytest
 from fakes.memory_store import MemoryStore
@@ -446,6 +447,21 @@ def test_alerts_stored_by_other_rulers_are_read_once(monkeypatch):
         stores[1].write(encode_alerts(9, ()), now_ns=2 * S)
     assert sorted(each.at_ns for each in alerts.of("t").values()) == [0, 2, 9]
     assert len(read) == 4
+
+
+def test_alerts_of_an_idle_tenant_leave_the_cache(monkeypatch):
+    now = SimpleNamespace(monotonic=lambda: 0)
+    monkeypatch.setattr("loki_py.base.runtime.lru.time", now)
+    alerts, prefix = StoredAlerts(MemoryStore()), alerts_prefix("idle", "ns", "g")
+    AlertStore(alerts.store, prefix).write(encode_alerts(1, ()), now_ns=S)
+    cached = alerts.of("idle")[prefix]
+
+    now.monotonic = lambda: 3_600
+    alerts.of("active")
+
+    found = alerts.of("idle")[prefix]
+    assert found == cached
+    assert found is not cached
 
 
 async def test_evaluation_continues_while_the_store_is_down(rulers, world, monkeypatch):
