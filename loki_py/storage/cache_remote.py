@@ -10,7 +10,7 @@ import hashlib
 import threading
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from concurrent.futures import Future, ThreadPoolExecutor, wait
+from concurrent.futures import Future, wait
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Protocol
@@ -20,6 +20,7 @@ from pymemcache.client.rendezvous import RendezvousHash
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import Throttle, logger_of
+from loki_py.base.runtime.threads import ThreadPool
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import Unavailable
 from loki_py.storage.cache import CacheMetrics
@@ -140,7 +141,7 @@ class RemoteCache:
         digest = hashlib.blake2b(namespace.encode(), digest_size=8).hexdigest()
         self._namespace = f"{digest}:" if namespace else ""
         self._timeout_s = backend.call_ns_max / NS_PER_S
-        self._pool = ThreadPoolExecutor(backend.threads_max, backend.name)
+        self._pool = ThreadPool(backend.threads_max, backend.name)
         self._pending = threading.BoundedSemaphore(PENDING_MAX)
         self._warning_throttle = Throttle(60 * NS_PER_S)
         self._lock = threading.Lock()

@@ -5,7 +5,6 @@ cached, up to a limit. Damaged files are reported and never used.
 """
 
 from collections.abc import Collection, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
 
@@ -24,6 +23,7 @@ from loki_py.base.runtime.caches import CACHES
 from loki_py.base.runtime.clock import new_ulid
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.lru import Lru
+from loki_py.base.runtime.threads import ThreadPool
 from loki_py.config.units import DAY_NS
 from loki_py.errors import (
     CorruptData,
@@ -156,7 +156,7 @@ class PatternStore:
 
     def __init__(self, store: ObjectStore) -> None:
         self._store = store
-        self._pool = ThreadPoolExecutor(READ_THREADS, thread_name_prefix="patterns")
+        self._pool = ThreadPool(READ_THREADS, "patterns")
         self._cache = Lru[PatternFile](
             CACHES.scaled(CACHE_BYTES_MAX), name="pattern_files"
         )

@@ -21,10 +21,10 @@ from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
 from contextvars import Token, copy_context
 from dataclasses import dataclass, field
-from functools import partial
 from typing import Any, Generic, NamedTuple, ParamSpec, Self, TypeAlias, TypeVar
 
 from loki_py.base.runtime.checkpoints import Preemptible, current_job
+from loki_py.base.runtime.threads import ThreadPool
 from loki_py.base.runtime.tracebacks import drop_expected_tracebacks
 from loki_py.base.system.linux import lower_thread_priority
 from loki_py.base.system.resources import usable_cores
@@ -42,13 +42,6 @@ WORKER_NICENESS = 5
 """The niceness added to worker threads.
 
 If all cores are busy, the event loop and the WAL thus run before queries and flushes.
-"""
-
-THREADS_AGE_S_MAX = 300
-"""After this time, a pool ends its threads when it is idle, and starts new ones.
-
-Otherwise it would keep those of its busiest moment, each with a stack and with the free
-memory that allocators hold for it.
 """
 
 PRIORITY_S = 0.25
@@ -376,11 +369,7 @@ class FairThreadPool:
     def __init__(
         self, count: int, *, each_max: int, name: str, niceness: int = 0
     ) -> None:
-        self._new_pool = partial(
-            ThreadPoolExecutor, count, name, lower_thread_priority, (niceness,)
-        )
-        self._pool = self._new_pool()
-        self._renewed_s = time.monotonic()
+        self._pool = ThreadPool(count, name, niceness)
         self._lock = threading.Lock()
         self._is_closed = False
         self._queue = FairQueue[Callable[[], None]](Quota(count, each_max=each_max))
@@ -401,9 +390,6 @@ class FairThreadPool:
         with self._lock:
             if self._is_closed:
                 raise NotReady("the process is stopping")
-            is_old = time.monotonic() - self._renewed_s > THREADS_AGE_S_MAX
-            if is_old and not self._queue.quota.taken:
-                self._renew()
             self._queue.push(tenant, work, is_urgent=is_urgent)
             taken = self._queue.pop()
         if taken is not None:
@@ -429,11 +415,6 @@ class FairThreadPool:
         with self._lock:
             self._is_closed = True
         self._pool.shutdown(wait=True)
-
-    def _renew(self) -> None:
-        self._pool.shutdown(wait=False)
-        self._pool = self._new_pool()
-        self._renewed_s = time.monotonic()
 
     def _run(self, first: list[tuple[str, Callable[[], None]] | None]) -> None:
         # The executor holds our argument, which must not keep a result in memory.

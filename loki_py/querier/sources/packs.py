@@ -6,7 +6,6 @@ running requests.
 
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
@@ -16,6 +15,7 @@ from loki_py.base.runtime.caches import CACHES
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.lru import Lru
 from loki_py.base.runtime.scheduler import TENANTS_AT_ONCE, FairThreadPool
+from loki_py.base.runtime.threads import ThreadPool
 from loki_py.chunks.pack.byte_ranges import PackRead, SparseFile, coalesce
 from loki_py.chunks.pack.digests import PackDigests
 from loki_py.chunks.pack.footer import PackFooter, RollupBlock
@@ -93,7 +93,7 @@ class StoreReader:
         ahead_ns: Callable[[str], int] = lambda _: 0,
     ) -> None:
         self._store = store
-        self._index_pool = ThreadPoolExecutor(REQUESTS_MAX, "index")
+        self._index_pool = ThreadPool(REQUESTS_MAX, "index")
         self._requests = FairThreadPool(
             REQUESTS_MAX * TENANTS_AT_ONCE, each_max=REQUESTS_MAX, name="request"
         )

@@ -254,7 +254,7 @@ def test_background_work_pauses_no_longer_than_it_works(fake, is_urgent, paused_
 
 
 def test_old_pool_ends_the_threads_of_a_burst_once_it_is_idle(monkeypatch):
-    monkeypatch.setattr("loki_py.base.runtime.scheduler.THREADS_AGE_S_MAX", -1)
+    monkeypatch.setattr("loki_py.base.runtime.threads.THREADS_AGE_S_MAX", -1)
     pool, barrier = FairThreadPool(32, each_max=4, name="burst"), threading.Barrier(4)
 
     def meet():
