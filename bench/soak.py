@@ -1,6 +1,6 @@
 """Run a cluster for a long time, and check its counts and its use of resources.
 
-    soak.py                    90 minutes: three members, etcd, MinIO and memcached
+    soak.py                    105 minutes: three members, etcd, MinIO and memcached
             --minutes 240 --tenants 500 --agents 1000
             --turnover 1       a tenth of the new pods, tenants, queries and failures
             --folder DIR       keep the data and the logs
@@ -39,7 +39,10 @@ from launcher.ports import free_port
 
 MEMBERS = 3
 TURNOVER_MAX = 20
-SAMPLES = 90
+SAMPLES = 105
+LEVEL_SAMPLES = 45
+"""The last samples, in which memory must not grow. Caches fill before them."""
+
 CYCLE = 30
 """After this many samples, flushes, merges and collections are in the same phase."""
 
@@ -51,7 +54,7 @@ AGES = {
 }
 RETENTION = 20
 KILL_AT = 15
-"""These are in 90ths of the run, so that a run of any length has many of each cycle."""
+"""These are in samples, so that a run of any length has many of each cycle."""
 
 SETTINGS = {
     "compactor.retention_delete_delay": "5m",
@@ -106,7 +109,7 @@ async def soak(cluster: LocalCluster, load: Load) -> list[dict]:
         *await load.checks(),
         *await count_checks(urls, load),
         *level_checks(samples),
-        growth_check(samples[-SAMPLES // 2 :], CYCLE),
+        growth_check(samples[-LEVEL_SAMPLES:], CYCLE),
         ceiling_check(samples),
         log_check(cluster),
     ]
@@ -114,7 +117,7 @@ async def soak(cluster: LocalCluster, load: Load) -> list[dict]:
 
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--minutes", type=float, default=90)
+    parser.add_argument("--minutes", type=float, default=105)
     parser.add_argument("--tenants", type=int, default=50)
     parser.add_argument("--agents", type=int, default=100)
     parser.add_argument("--turnover", type=float, default=10)
