@@ -132,6 +132,18 @@ WORKER_THRESHOLDS = {
 }
 """With these, small scans and flushes are divided among workers."""
 
+MEMORY_THRESHOLDS = {
+    "base.runtime.threads.THREADS_AGE_S_MAX": (0, 5),
+    "distributor.routing.TOKENS_BYTES_MAX": (2_000,),
+    "distributor.streams.CACHED_BYTES_MAX": (5_000,),
+    "ingester.range_digests.CACHED_DIGESTS_MAX": (200,),
+    "querier.sources.index.INDEX_BYTES_MAX": (10_000, 100_000),
+    "querier.sources.packs.FOOTERS_BYTES_MAX": (100_000,),
+    "querier.sources.packs.ROLLUPS_BYTES_MAX": (5_000,),
+    "wire.label_cache.CACHED_BYTES_MAX": (5_000,),
+}
+"""With these, caches evict all the time, and pools keep replacing their threads."""
+
 ACTIVITIES = ((1, 1, 1), (20, 4, 1), (60, 1, 1))
 """The relative weights with which steps pick each tenant; a seed uses one triple."""
 
@@ -196,6 +208,8 @@ def _setup_of(rng: random.Random, seed: int, theme: Theme) -> Setup:
         thresholds[availability.NARROWING] = 20 * 10**9
     if workers := rng.choice((1, 2, 2, 3)) if seed % 3 == 1 else 0:
         thresholds |= _some_of(rng, WORKER_THRESHOLDS, 0.8)
+    if seed % 7 < 2:
+        thresholds |= _some_of(random.Random(seed), MEMORY_THRESHOLDS, 0.8)
     return Setup(
         seed,
         nodes,
