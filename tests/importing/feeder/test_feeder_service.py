@@ -409,11 +409,26 @@ async def test_sqs_message_is_deleted_only_after_the_objects_lines_are_durable(
         await may_store.wait()
         return await push(self, tenant, batch)
 
+    request, bodies, deleted = sqs.SqsConsumer._request, {}, []
+
+    def recording(self, name, arguments):
+        if name == "delete_message":
+            deleted.append(bodies[arguments["ReceiptHandle"]])
+        response = request(self, name, arguments)
+        for message in response.get("Messages", ()):
+            bodies[message["ReceiptHandle"]] = message["Body"]
+        return response
+
+    def is_deleted(text):
+        return any(text in body for body in deleted)
+
     def messages():
+        """The sum misses a message that becomes visible between the two counts."""
         counts = queues.get_queue_attributes(QueueUrl=url, AttributeNames=["All"])
         name = "ApproximateNumberOfMessages"
         return sum(int(counts["Attributes"][name + end]) for end in ("", "NotVisible"))
 
+    monkeypatch.setattr(sqs.SqsConsumer, "_request", recording)
     monkeypatch.setattr(Backfill, "push", failing_then_slow)
     monkeypatch.setattr(service, "PUSH_TRIES_MAX", 1)
     queue = {"feeder.sqs.queue_url": url, "feeder.sqs.visibility_timeout": "1s"}
@@ -422,11 +437,13 @@ async def test_sqs_message_is_deleted_only_after_the_objects_lines_are_durable(
     async with running(tmp_path, bucket.settings() | NO_LISTING | queue) as store:
         await until(lambda: asyncio.to_thread(lambda: len(pushes) == 2))
         await asyncio.sleep(1.5)  # longer than the visibility timeout
-        assert messages() >= 2
+        assert not is_deleted("b.log")
         assert (await store.status())["reading"][0]["object"] == "s3://logs/a b.log"
         may_store.set()
+        await until(lambda: asyncio.to_thread(is_deleted, "b.log"))
         await until(lambda: asyncio.to_thread(lambda: messages() == 1))
 
+        assert not is_deleted("not an event")
         assert await store.lines() == {("a b.log", " line"): 1}
         assert len(pushes) == 2
 
