@@ -57,7 +57,7 @@ MAY_DO_IO = {
     "deletion.service", "deletion.store",
     "distributor.backfill", "distributor.groups", "distributor.hidden",
     "distributor.replicated", "distributor.metrics", "distributor.service",
-    "distributor.writes",
+    "distributor.writes", "distributor.pending", "distributor.preparer",
     "ingester.wal.log", "ingester.wal.replay", "ingester.wal.segment_file",
     "ingester.blockstore", "ingester.block_fragments",
     "ingester.cutter", "ingester.range_digests",

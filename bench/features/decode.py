@@ -8,8 +8,6 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from loki_py.distributor.writes import undivided
-
 sys.path.insert(0, str(Path(__file__).parents[2] / "tests" / "wire"))
 
 import push_bodies
@@ -83,7 +81,7 @@ def _seconds(run: Callable[[], object]) -> float:
 class NowhereIngester:
     """Accepts and discards every push."""
 
-    async def push(self, _group):
+    async def push(self, _group, _=None):
         """Discard the group."""
         return PushResult()
 
@@ -94,7 +92,7 @@ def new_distributor() -> Distributor:
         {"ingestion_rate_mb": 1_000_000, "ingestion_burst_size_mb": 1_000_000}
     )
     return Distributor(
-        undivided(NowhereIngester()),
+        NowhereIngester(),
         overrides=StaticOverrides(limits),
         metrics=DistributorMetrics(CollectorRegistry()),
         clock=ManualClock(START_NS),

@@ -37,17 +37,20 @@ def distributor_component(
 ) -> Component[DistributorBackend]:
     own = with_bounded_pushes(base.config.distributor, base.environment.memory_bytes())
     metrics = DistributorMetrics(base.registry, base.refusals)
-    cluster, store, rates = ingesters.cluster, ingesters.store_group, ingesters.rates
+    cluster = ingesters.cluster
+    rates = ingesters.rates
     services: dict[str, Service] = {**deletion.services}
+    hidden = None
     if deletion.tombstones is not None:
-        hidden = HiddenEntries(store, deletion.tombstones, metrics, base.clock)
-        store, services["hidden-entries"] = hidden.push, hidden
+        hidden = HiddenEntries(deletion.tombstones, metrics, base.clock)
+        services["hidden-entries"] = hidden
     distributor = Distributor(
-        store,
+        ingesters.sink,
         overrides=base.overrides,
         clock=base.clock,
         metrics=metrics,
         rates=rates,
+        hidden=hidden,
         group_wait_ns_max=own.group_wait_ns_max,
     )
     in_flight = base.quotas.pushes(own.inflight_bytes_max)

@@ -33,7 +33,6 @@ from loki_py.cluster.protocols import (
 )
 from loki_py.deletion.removals import Removals
 from loki_py.distributor.rate_limits import Rates
-from loki_py.distributor.writes import StoreGroup, undivided
 from loki_py.errors import LokiError
 from loki_py.ingester.admission import OwnershipOf, owns_everything
 from loki_py.ingester.history_files import HistoryFiles
@@ -110,7 +109,6 @@ class Ingesters:
     own: Ingester | None = None
     cluster: "Cluster | None" = None
     sink: EntrySink
-    store_group: StoreGroup
     rates: Rates
     source: EntrySource
     backlog_source: EntrySource
@@ -155,7 +153,6 @@ def ingesters_of(base: Base, patterns: Patterns | None) -> Ingesters:
         return Ingesters(
             own=own,
             sink=own,
-            store_group=undivided(own),
             rates=new_rates(),
             source=own,
             backlog_source=own,
@@ -172,7 +169,6 @@ def ingesters_of(base: Base, patterns: Patterns | None) -> Ingesters:
         own=cluster.own.ingester if cluster.own else None,
         cluster=cluster,
         sink=cluster.replicas.sink,
-        store_group=cluster.replicas.sink.push,
         rates=new_rates(cluster.routing.rate_limiter),
         source=cluster.replicas.source,
         # A new tail gets no further copy of an entry that its hub has had before.

@@ -186,7 +186,6 @@ class WiredWorker:
         own_id = base.mirror.received[OWN_QUERIER]
         return Ingesters(
             sink=MainSink(main),
-            store_group=MainSink(main).push,
             rates=main.proxy(Rates),
             source=source_of("complete"),
             backlog_source=source_of("backlog"),

@@ -86,7 +86,7 @@ def serve_workers(
         link.serve(IgnoredTenants, base.ignored_tenants)
         link.serve(AuditLog, security.api.audit)
         link.serve(Credentials, security.credentials)
-        link.serve(PushCalls, PushCalls(link, ingesters.store_group, labels))
+        link.serve(PushCalls, PushCalls(link, ingesters.sink, labels))
         link.serve(ReadCalls, reads)
         link.serve(RequestCalls, RequestCalls(link, front, pool.synchronize))
         link.serve(FeedCalls, feeds := FeedCalls(ingesters.feed))

@@ -6,7 +6,7 @@ distributor and the querier call one ingester, or an object that represents all 
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Generic, NamedTuple, Protocol, TypeVar
+from typing import Generic, NamedTuple, Protocol, TypeAlias, TypeVar
 
 from loki_py.errors import LokiError, Unavailable
 from loki_py.model.batch import EntryBatch
@@ -142,11 +142,21 @@ def warnings_of(results: Iterable[WithWarnings[object]]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(text for each in results for text in each.warnings))
 
 
-class EntrySink(Protocol):
-    """One ingester, or all of them, as a distributor sees it."""
+OnDecided: TypeAlias = Callable[[Collection[str], PushResult], None]
+"""Receives some tenants of a group, and the result for their streams."""
 
-    async def push(self, group: GroupBatch) -> PushResult:
+
+class EntrySink(Protocol):
+    """Takes prepared pushes: one ingester, here or elsewhere, or all of them."""
+
+    async def push(
+        self, group: GroupBatch, on_decided: OnDecided | None = None, /
+    ) -> PushResult:
         """Store the group; returns once the accepted entries are fsynced.
+
+        Args:
+            on_decided: may be called before that, so that no tenant waits for the
+                ingesters of another. A single ingester decides all tenants at once.
 
         Raises: Unavailable if it is unknown which entries were stored.
         """

@@ -112,14 +112,14 @@ class Backfill:
         for part in parts_of(batch, limits):
             async with self._slots.slot(tenant):
                 started_ns = self._clock.monotonic_ns()
-                result.add(await self._store(sender, part, limits, tombstones))
+                result.add(await self._ingest(sender, part, limits, tombstones))
                 await self._throttle(self._clock.monotonic_ns() - started_ns)
         for cause, count in result.hidden.items():
             reason = RETENTION if cause == RETENTION else "delete_request"
             self._metrics.hidden(tenant, reason, count)
         return result
 
-    async def _store(
+    async def _ingest(
         self, sender: Sender, part: EntryBatch, limits: Limits, tombstones: Tombstones
     ) -> BackfillResult:
         tenant = sender.tenant

@@ -81,7 +81,7 @@ class RawBody(Protocol):
         """
 
 
-class QueuedPush(NamedTuple):
+class Push(NamedTuple):
     """A push, with its tenant's limits and its arrival time."""
 
     sender: Sender
@@ -96,7 +96,7 @@ Outcome: TypeAlias = tuple[Sequence[int], Sequence[Prepared] | Exception]
 
 class _Opened(NamedTuple):
     position: int
-    push: QueuedPush
+    push: Push
     content: PlainBody | EntryBatch
 
 
@@ -106,7 +106,7 @@ class GroupWork:
     def __init__(self) -> None:
         self._preparation = Preparation()
 
-    def run(self, pushes: Sequence[QueuedPush]) -> list[Outcome]:
+    def run(self, pushes: Sequence[Push]) -> list[Outcome]:
         """Process the first pushes, up to PART_BYTES_MAX; return their outcomes."""
         outcomes: list[Outcome] = []
         joinable: dict[Hashable, list[_Opened]] = {}

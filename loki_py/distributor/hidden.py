@@ -22,7 +22,6 @@ from loki_py.cluster.protocols import PushResult
 from loki_py.config.units import MINUTE_NS, NS_PER_S
 from loki_py.deletion.active import ActiveTombstones
 from loki_py.distributor.metrics import DistributorMetrics
-from loki_py.distributor.writes import OnDecided, StoreGroup
 from loki_py.errors import LokiError
 from loki_py.model.batch import EntryBatch
 from loki_py.model.group_batch import GroupBatch
@@ -55,7 +54,7 @@ log = logger_of("distributor")
 
 
 @dataclass(frozen=True, slots=True)
-class _Stored:
+class _Unchecked:
     tenant: str
     batch: EntryBatch
     refused: tuple[int, ...]
@@ -63,27 +62,25 @@ class _Stored:
 
 
 class HiddenEntries(TaskService):
-    """Wraps a `StoreGroup` and counts hidden entries; used on one event loop."""
+    """Counts hidden entries; used on one event loop."""
 
     def __init__(
         self,
-        store_group: StoreGroup,
         tombstones: ActiveTombstones,
         metrics: DistributorMetrics,
         clock: Clock,
     ) -> None:
-        self._store_group = store_group
         self._tombstones = tombstones
         self._metrics = metrics
         self._clock = clock
-        self._waiting: deque[_Stored] = deque()
+        self._waiting: deque[_Unchecked] = deque()
         self._waiting_bytes = 0
         self._added = asyncio.Event()
         self._next_listing_ns = clock.monotonic_ns() - LISTINGS_AT_ONCE * LISTING_NS
         self._logged_ns = Lru[int](TENANTS_MAX)
 
-    async def push(self, group: GroupBatch, on_decided: OnDecided) -> PushResult:
-        result = await self._store_group(group, on_decided)
+    def note(self, group: GroupBatch, result: PushResult) -> None:
+        """Queue those parts of a written group that a tombstone may cover."""
         times, starts = group.rows.timestamp_ns, group.row_edges[:-1]
         late_ns = self._clock.now_ns() - LATE_NS
         for part, oldest_ns in enumerate(np.minimum.reduceat(times, starts).tolist()):
@@ -93,7 +90,6 @@ class HiddenEntries(TaskService):
                 and tombstones.within(start_ns=oldest_ns, end_ns=END_NS)
             ):
                 self._queue(group, part, result)
-        return result
 
     def _queue(self, group: GroupBatch, part: int, result: PushResult) -> None:
         if self._waiting_bytes >= WAITING_BYTES_MAX:
@@ -102,7 +98,9 @@ class HiddenEntries(TaskService):
         size_bytes = batch.total_line_bytes() + batch.total_metadata_bytes()
         size_bytes = max(size_bytes, PUSH_BYTES_MIN)
         refused = tuple(n - group.stream_edges[part] for n in result.rejected)
-        self._waiting.append(_Stored(group.tenants[part], batch, refused, size_bytes))
+        self._waiting.append(
+            _Unchecked(group.tenants[part], batch, refused, size_bytes)
+        )
         self._waiting_bytes += size_bytes
         self._added.set()
 
@@ -125,7 +123,7 @@ class HiddenEntries(TaskService):
                     await self._check(self._waiting[0])
                 self._waiting_bytes -= self._waiting.popleft().size_bytes
 
-    async def _check(self, push: _Stored) -> None:
+    async def _check(self, push: _Unchecked) -> None:
         if self._needs_listing(push.tenant):
             earliest_ns = self._clock.monotonic_ns() - LISTINGS_AT_ONCE * LISTING_NS
             self._next_listing_ns = max(self._next_listing_ns, earliest_ns) + LISTING_NS

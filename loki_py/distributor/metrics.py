@@ -7,7 +7,7 @@ from prometheus_client import CollectorRegistry, Counter
 
 from loki_py.base.runtime.metrics import TenantSeries
 from loki_py.cluster.protocols import Discard
-from loki_py.distributor.preparation import Received
+from loki_py.distributor.preparation import Prepared, Received
 from loki_py.distributor.refusal_log import RefusalLog
 from loki_py.distributor.refusals import LINE_TOO_LONG
 from loki_py.distributor.sender import Sender
@@ -64,6 +64,17 @@ class DistributorMetrics:
         )
         self._series = TenantSeries()
         self._of = self._series.of
+
+    def prepared(self, sender: Sender, parts: Sequence[Prepared]) -> None:
+        """Count a push, and what its preparation has truncated or refused."""
+        discards: list[tuple[Discard, str]] = []
+        for part in parts:
+            self.received(sender, part.received)
+            self.truncated(sender.tenant, part.truncated_count)
+            if part.refusals:
+                discards += part.refusals.discards
+        if discards:
+            self.discarded(sender, discards)
 
     def received(self, sender: Sender, received: Received) -> None:
         counters = self._bytes, self._metadata_bytes, self._lines

@@ -30,6 +30,9 @@ REMEMBERED_NS = 10 * NS_PER_S
 The time is limited because the same body may yield fewer entries after limits change.
 """
 
+BURST_RAISED = "the limits changed during the push; send it again"
+"""For a push that was given up as too large, and would now pass."""
+
 _EVERYTHING = RateShare()
 
 
@@ -117,10 +120,15 @@ class RateLimiter:
         """
         bucket = self._buckets.get(tenant)
         known = None if bucket is None else bucket.refused.get(body)
-        if known is None or now_ns >= known.until_ns:
-            return
-        bucket = self._filled(tenant, limits, now_ns, known.size_bytes)
-        self._check(tenant, limits, bucket, known.entries_count, known.size_bytes)
+        if known is not None and now_ns < known.until_ns:
+            charge = Charge(tenant, known.entries_count, known.size_bytes)
+            self.check(charge, limits, now_ns=now_ns)
+
+    def check(self, charge: "Charge", limits: Limits, *, now_ns: int) -> None:
+        """Raise IngestionRateExceeded if `take` would do so; take nothing."""
+        tenant = charge.tenant
+        bucket = self._filled(tenant, limits, now_ns, charge.size_bytes)
+        self._check(tenant, limits, bucket, charge.entries_count, charge.size_bytes)
 
     def refill(self, tenant: str, limits: Limits, now_ns: int) -> None:
         """Fill the tenant's bucket at the current share, before that changes."""
@@ -225,3 +233,8 @@ class Rates:
         """See `RateLimiter.check_body`."""
         limits, now_ns = self.overrides.limits_of(tenant), self.monotonic_ns()
         self.limiter.check_body(tenant, limits, body, now_ns=now_ns)
+
+    async def check(self, charge: Charge) -> None:
+        """See `RateLimiter.check`."""
+        limits = self.overrides.limits_of(charge.tenant)
+        self.limiter.check(charge, limits, now_ns=self.monotonic_ns())

@@ -15,13 +15,12 @@ from prometheus_client import CollectorRegistry
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.metrics import Metrics
 from loki_py.base.runtime.tasks import Tasks, settle
-from loki_py.cluster.protocols import EntrySink, PushResult
+from loki_py.cluster.protocols import EntrySink, OnDecided, PushResult
 from loki_py.config.grpc_schema import IngesterClientConfig
 from loki_py.config.units import NS_PER_S
 from loki_py.distributor.quorum import QuorumTracker, too_few_replicas
 from loki_py.distributor.routing import Router, Routes
 from loki_py.distributor.stream_sets import StreamSet, mask_of, set_of_range
-from loki_py.distributor.writes import OnDecided
 from loki_py.errors import LokiError, Overloaded, Unavailable
 from loki_py.model.group_batch import GroupBatch, PushKind
 from loki_py.ring.desc import InstanceDesc
@@ -48,7 +47,7 @@ class WriteRing(Protocol):
     def unhealthy(self) -> Sequence[InstanceDesc]: ...
 
 
-class _Write:
+class _Replication:
     """One group on its way to its replicas.
 
     Attributes:
@@ -105,11 +104,11 @@ class _Backlog:
 
     def __init__(self) -> None:
         self.bytes = 0
-        self.sent_s: dict[_Write, float] = {}
+        self.sent_s: dict[_Replication, float] = {}
 
-    def note_response(self, write: _Write) -> None:
+    def note_response(self, replication: _Replication) -> None:
         """Forget earlier pushes too: if they still wait, it is not in a queue."""
-        while write in self.sent_s:
+        while replication in self.sent_s:
             del self.sent_s[next(iter(self.sent_s))]
 
 
@@ -154,7 +153,7 @@ class ReplicatedSink:
     async def push(
         self, group: GroupBatch, on_decided: OnDecided | None = None
     ) -> PushResult:
-        """Store the group with a quorum of replicas of every stream; a `StoreGroup`.
+        """Store the group with a quorum of replicas of every stream.
 
         A stream without a quorum is rejected with an `Unavailable`.
 
@@ -168,13 +167,15 @@ class ReplicatedSink:
                 unhealthy=self._ring.unhealthy(),
             )
         routes = self._router.route(group, ring)
-        write = _Write(routes.group, ring, on_decided)
-        self._shed(routes, write.tracker)
+        replication = _Replication(routes.group, ring, on_decided)
+        self._shed(routes, replication.tracker)
         for name, streams in routes.streams.items():
-            if wanted := streams & ~write.tracker.decided:
-                self._sends.start(self._send(write, routes.instances[name], wanted))
-        write.report()
-        return await write.done
+            if wanted := streams & ~replication.tracker.decided:
+                self._sends.start(
+                    self._send(replication, routes.instances[name], wanted)
+                )
+        replication.report()
+        return await replication.done
 
     def _shed(self, routes: Routes, tracker: QuorumTracker) -> None:
         """Fail the streams whose quorum needs an ingester that is behind."""
@@ -191,27 +192,30 @@ class ReplicatedSink:
                 tracker.fail(name, streams & lost, error)
 
     async def _send(
-        self, write: _Write, instance: InstanceDesc, streams: StreamSet
+        self, replication: _Replication, instance: InstanceDesc, streams: StreamSet
     ) -> None:
         name = instance.instance_id
         self._appends_of(name).inc()
         try:
-            result = await self._stored(write, instance, streams)
+            result = await self._call(replication, instance, streams)
         except Exception as error:  # noqa: BLE001  # it fails only this replica
             self._failures.labels(name).inc()
             if not isinstance(error, LokiError):
                 _log.exception("push to an ingester failed unexpectedly", ingester=name)
                 error = Unavailable(repr(error))
-            write.tracker.fail(name, streams, error)
+            replication.tracker.fail(name, streams, error)
         else:
-            write.tracker.ack(name, streams, result)
-        write.report()
+            replication.tracker.ack(name, streams, result)
+        replication.report()
 
-    async def _stored(
-        self, write: _Write, instance: InstanceDesc, streams: StreamSet
+    async def _call(
+        self, replication: _Replication, instance: InstanceDesc, streams: StreamSet
     ) -> PushResult:
         """Call one ingester, unless its backlog would take too much memory."""
-        name, (group, positions) = instance.instance_id, write.selection_of(streams)
+        name, (group, positions) = (
+            instance.instance_id,
+            replication.selection_of(streams),
+        )
         size_bytes = sum(map(len, encode_group(group)))
         backlog = self._backlogs.get(process := _process_of(instance)) or _Backlog()
         if backlog.bytes and backlog.bytes + size_bytes > self._inflight_bytes_max:
@@ -222,13 +226,13 @@ class ReplicatedSink:
         self._backlogs[process] = backlog
         backlog.bytes += size_bytes
         if group.kind is PushKind.LIVE:  # a backfill may wait for its tenant's flush
-            backlog.sent_s[write] = asyncio.get_running_loop().time()
+            backlog.sent_s[replication] = asyncio.get_running_loop().time()
         try:
             result = await self._client_of(instance).push(group)
-            backlog.note_response(write)
+            backlog.note_response(replication)
             return result.renumbered(positions)
         finally:
-            backlog.sent_s.pop(write, None)
+            backlog.sent_s.pop(replication, None)
             backlog.bytes -= size_bytes
             if not backlog.bytes:
                 del self._backlogs[process]

@@ -1,70 +1,58 @@
-"""Store the accepted pushes of a group as one batch, and give each its own result."""
+"""Make one batch of admitted pushes, and give each push its share of the result."""
 
-import asyncio
 from bisect import bisect
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
-from itertools import chain
-from typing import TypeAlias
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 import numpy as np
 
-from loki_py.base.runtime.tasks import settle
-from loki_py.cluster.protocols import STORED, Discard, EntrySink, PushResult
-from loki_py.distributor.preparation import Prepared
-from loki_py.errors import LokiError
+from loki_py.cluster.protocols import STORED, Discard, PushResult
+from loki_py.distributor.pending import PendingPush
+from loki_py.distributor.rate_limits import BURST_RAISED
+from loki_py.errors import LokiError, Overloaded
 from loki_py.model.group_batch import GroupBatch
 
-OnDecided: TypeAlias = Callable[[Collection[str], PushResult], None]
-"""Receives some tenants of a group, and the result for their streams."""
 
-StoreGroup: TypeAlias = Callable[[GroupBatch, OnDecided], Awaitable[PushResult]]
-"""Stores a group like `EntrySink.push`.
-
-It may report a tenant before it returns, so that none waits for another's ingesters.
-"""
-
-Stored: TypeAlias = tuple[Prepared, PushResult]
-"""A push and its result, whose positions refer to the label sets of its `joined`."""
-
-Accepted: TypeAlias = "Sequence[tuple[Prepared, asyncio.Future[Stored]]]"
-"""Non-empty pushes of one joined batch, each with the future of its outcome."""
+def by_batch(pushes: Iterable[PendingPush]) -> Iterable[list[PendingPush]]:
+    """Divide pushes into those that were decoded into the same batch."""
+    sharing = defaultdict(list)
+    for pending in pushes:
+        sharing[id(pending.unwritten[0].joined)].append(pending)
+    return sharing.values()
 
 
-def undivided(sink: EntrySink) -> StoreGroup:
-    """Adapt a sink that decides all tenants of a group at once."""
-    return lambda group, _: sink.push(group)
+class Write:
+    """The first unwritten parts of some pushes, which share a batch.
 
+    Attributes:
+        group: that batch, without the rows of any other push.
+    """
 
-async def store_pushes(store_group: StoreGroup, accepted: Accepted) -> None:
-    """Settle each push as soon as its tenant's entries are durable, or have failed."""
-    joined, tenants = accepted[0][0].joined, accepted[0][0].tenants
-    waiting = defaultdict(list)
-    for push, done in accepted:
-        waiting[tenants[push.position]].append((push, done))
+    def __init__(self, pushes: Sequence[PendingPush]) -> None:
+        first = pushes[0].unwritten[0]
+        if not first.tenants:  # see `Prepared.unchecked`
+            raise Overloaded(BURST_RAISED)
+        joined = first.joined
+        self.group = GroupBatch.of_pushes(joined, first.tenants)
+        self._stream_edges = joined.stream_edges
+        self._positions: Sequence[int] = range(len(joined.batch.streams))
+        if len(pushes) < len(first.tenants):
+            is_kept = np.zeros(len(joined), np.bool_)
+            is_kept[[pending.unwritten[0].position for pending in pushes]] = True
+            is_row_kept = is_kept.repeat(np.diff(joined.row_edges))
+            self.group, self._positions = self.group.filter(is_row_kept)
+        self._undecided = defaultdict(list)
+        for pending in pushes:
+            self._undecided[pending.push.sender.tenant].append(pending)
 
-    def decide(decided: Collection[str], result: PushResult) -> None:
+    def decide(self, tenants: Collection[str], result: PushResult) -> None:
+        """Give the pushes of these tenants their results, unless they have them."""
         results: Mapping[int, PushResult] = {}
         if result.rejected:
-            results = _by_push(result.renumbered(positions), joined.stream_edges)
-        for tenant in decided:
-            for push, done in waiting.pop(tenant):
-                settle(done, (push, results.get(push.position, STORED)))
-
-    try:
-        group = GroupBatch.of_pushes(joined, tenants)
-        positions: Sequence[int] = range(len(joined.batch.streams))
-        if len(accepted) < len(joined):
-            is_accepted = np.zeros(len(joined), np.bool_)
-            is_accepted[[push.position for push, _ in accepted]] = True
-            group, positions = group.filter(
-                is_accepted.repeat(np.diff(joined.row_edges))
-            )
-        result = await store_group(group, decide)
-        decide([*waiting], result)
-    except Exception as error:  # noqa: BLE001  # re-raised by the waiting pushes
-        for _, done in chain(*waiting.values()):
-            settle(done, error)
+            results = _by_push(result.renumbered(self._positions), self._stream_edges)
+        for tenant in tenants:
+            for pending in self._undecided.pop(tenant, ()):
+                pending.note_written(results.get(pending.unwritten[0].position, STORED))
 
 
 def _by_push(result: PushResult, edges: Sequence[int]) -> Mapping[int, PushResult]:

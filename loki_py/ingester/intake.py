@@ -40,7 +40,7 @@ class Claimant(Protocol):
 
 @dataclass(slots=True, kw_only=True)
 class Intake:
-    """The write path of an ingester; a `cluster.protocols.EntrySink`.
+    """The write path of an ingester.
 
     Attributes:
         patterns: None if pattern detection is turned off.
@@ -75,7 +75,7 @@ class Intake:
             self.metrics.streams_created.labels(tenant).inc(count)
         if not len(admitted.refs):
             return admitted.result
-        oldest_ns = await self._store(admitted.group, admitted.refs, now_ns)
+        oldest_ns = await self._append(admitted.group, admitted.refs, now_ns)
         unclaimed = await self.claims.cover(oldest_ns) if self.claims else ()
         if group.kind is PushKind.LIVE:
             self.tails.publish(admitted.group)
@@ -91,7 +91,7 @@ class Intake:
         ):
             self.cutter.seal()
 
-    async def _store(
+    async def _append(
         self, group: GroupBatch, refs: Refs, now_ns: int
     ) -> Mapping[str, int]:
         """Append to the WAL and the heads in one step, and wait for the disk.

@@ -21,6 +21,7 @@ from loki_py.base.runtime.lanes import Lanes
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import end_task, supervise
 from loki_py.cluster.protocols import (
+    OnDecided,
     PatternCounter,
     PatternsInMemory,
     PushResult,
@@ -354,7 +355,7 @@ class Ingester:
         await self._hot_tier.stop()
         await self._wal.stop()
 
-    async def push(self, group: GroupBatch) -> PushResult:
+    async def push(self, group: GroupBatch, _: OnDecided | None = None) -> PushResult:
         """Store the group; see `cluster.protocols.EntrySink.push`."""
         if group.kind is PushKind.BACKFILL:
             for tenant in group.tenants:

@@ -19,7 +19,6 @@ from loki_py.distributor import preparation
 from loki_py.distributor.metrics import DistributorMetrics
 from loki_py.distributor.preparation import PART_ROWS_MAX
 from loki_py.distributor.service import Distributor
-from loki_py.distributor.writes import undivided
 from loki_py.errors import (
     IngestionRateExceeded,
     LimitExceeded,
@@ -44,7 +43,7 @@ class FakeIngester:
         self.rejected = {}
         self.discards = ()
 
-    async def push(self, group):
+    async def push(self, group, _=None):
         self.batches += batches_of(group)
         return PushResult(self.rejected, self.discards)
 
@@ -81,7 +80,7 @@ class Store:
         self.clock = ManualClock(NOW_NS)
         self.registry = CollectorRegistry()
         self.distributor = Distributor(
-            undivided(self.ingester),
+            self.ingester,
             overrides=StaticOverrides(Limits.from_mapping(limits)),
             metrics=DistributorMetrics(self.registry),
             clock=self.clock,

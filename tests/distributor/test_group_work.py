@@ -19,7 +19,7 @@ from loki_py.distributor.group_work import (
     FAILED_BODIES_MAX,
     JOINED_BYTES_MAX,
     GroupWork,
-    QueuedPush,
+    Push,
 )
 from loki_py.distributor.preparation import PART_BYTES_MAX, PART_ROWS_MAX, Prepared
 from loki_py.distributor.refusals import Refusals
@@ -54,7 +54,7 @@ NAMES = ["user", "level", "a.b", "a_b", "trace_id"]
 
 
 def queued(tenant, *others):
-    return QueuedPush(Sender(tenant, "loki", 0), *others)
+    return Push(Sender(tenant, "loki", 0), *others)
 
 
 def run(pushes, work=None):

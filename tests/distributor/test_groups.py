@@ -2,6 +2,8 @@
 
 import asyncio
 import threading
+from types import SimpleNamespace
+from unittest.mock import patch
 
 import numpy as np
 import pyarrow as pa
@@ -13,18 +15,22 @@ from loki_py.base.runtime.clock import ManualClock
 from loki_py.cluster.protocols import Discard, PushResult
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.distributor import preparation
+from loki_py.distributor.group_work import GroupWork, Push
 from loki_py.distributor.groups import (
     ENOUGH_BYTES,
-    INLINE_BYTES_MAX,
     PushGroups,
 )
 from loki_py.distributor.metrics import DistributorMetrics
+from loki_py.distributor.pending import PendingPush
+from loki_py.distributor.preparer import INLINE_BYTES_MAX
+from loki_py.distributor.rate_limits import Charge
+from loki_py.distributor.sender import Sender
 from loki_py.distributor.service import Distributor
-from loki_py.distributor.writes import undivided
 from loki_py.errors import (
     DurabilityFailed,
     IngestionRateExceeded,
     LimitExceeded,
+    Overloaded,
     QuorumNotReached,
     ValidationFailed,
 )
@@ -35,42 +41,39 @@ NOW_NS = 1_795_210_753_000_000_000  # 2026-11-20T21:39:13Z
 A, B = LabelSet.of({"service_name": "a"}), LabelSet.of({"service_name": "b"})
 
 
-def return_parts(pushes, parts):
-    for waiting, part in zip(pushes, parts, strict=True):
-        waiting.done.set_result(part)
-
-
 class Recorder:
-    """A `PushGroups` whose worker records its pushes and returns them as results.
+    """Records the groups of a `PushGroups`, and returns each push as its result.
 
-    The worker takes at most `taken_max` pushes from each group.
+    It keeps at most `taken_max` pushes of each group.
     """
 
-    def __init__(self, taken_max=None, wait_s_max=3_600):
-        self.seen, self.threads = [], []
-        self.groups = PushGroups(self._run, self._store, wait_s_max=wait_s_max)
-        self._taken_max, self._storing = taken_max, None
+    def __init__(self, taken_max=None, wait_s_max=3_600, push_bytes=1):
+        self.seen = []
+        self._groups = PushGroups(self._ingest, wait_s_max=wait_s_max)
+        self._taken_max, self._push_bytes, self._storing = taken_max, push_bytes, None
 
-    def _run(self, pushes):
-        self.threads.append(threading.current_thread())
-        self.seen.append(list(pushes[: self._taken_max]))
-        return [(range(len(self.seen[-1])), self.seen[-1])]
-
-    def _store(self, pushes, parts):
-        return_parts(pushes, parts)
+    async def _ingest(self, group):
+        count = len(group.pushes[: self._taken_max])
+        group.close(count, push_bytes_max=self._push_bytes)
+        self.seen.append([pending.push.source for pending in group.pushes])
+        for pending in group.pushes:
+            pending.done.set_result(pending.push.source)
         storing, self._storing = self._storing, None
-        return storing
+        if storing:
+            await storing
+
+    def submit_one(self, text, size_bytes=1):
+        """Submit a push; its first letter is its tenant."""
+        push = Push(Sender(text[0], "loki", 0), text, None, NOW_NS)
+        return self._groups.submit(PendingPush(push), size_bytes)
 
     def submit(self, *pushes, size_bytes=1):
-        """Submit pushes; the first letter of each is its tenant."""
-        return asyncio.gather(
-            *(self.groups.submit(p[0], p, size_bytes) for p in pushes)
-        )
+        return asyncio.gather(*(self.submit_one(p, size_bytes) for p in pushes))
 
     async def begin_storing(self, push):
         """Prepare a push; it is being stored until the returned future is done."""
         stored = self._storing = asyncio.Future()
-        await self.groups.submit(push[0], push, 1)
+        await self.submit_one(push)
         return stored
 
 
@@ -114,22 +117,20 @@ async def test_hanging_group_holds_up_only_a_small_next_group_for_a_limited_time
 
 async def test_cancelled_pushes_are_not_prepared():
     recorder = Recorder()
-    recorder.groups.submit("t", "t1", 1).cancel()
+    recorder.submit_one("t1").cancel()
     await asyncio.sleep(0)
-    recorder.groups.submit("t", "t2", 1).cancel()
+    recorder.submit_one("t2").cancel()
 
     await recorder.submit("t3", "u1")
 
     assert [*filter(None, recorder.seen)] == [["t3", "u1"]]
 
 
-async def test_only_a_small_group_is_prepared_on_the_event_loop():
-    recorder = Recorder()
+async def test_group_with_a_large_push_does_not_hold_up_the_next():
+    recorder = Recorder(push_bytes=ENOUGH_BYTES)
+    await recorder.begin_storing("t1")
 
-    await recorder.submit("t1", size_bytes=INLINE_BYTES_MAX)
-    await recorder.submit("t2", "t3", size_bytes=INLINE_BYTES_MAX)
-
-    assert [t is threading.current_thread() for t in recorder.threads] == [True, False]
+    assert await asyncio.wait_for(recorder.submit_one("u1"), 10) == "u1"
 
 
 async def test_tenants_are_served_round_robin_even_if_a_group_ends_early():
@@ -140,17 +141,6 @@ async def test_tenants_are_served_round_robin_even_if_a_group_ends_early():
     assert recorder.seen == [["t1", "u1"], ["v1", "t2"], ["u2", "t3"]]
 
 
-@pytest.mark.parametrize("size_bytes", [1, ENOUGH_BYTES])
-async def test_error_in_a_group_fails_its_pushes_but_not_later_ones(size_bytes):
-    queue = PushGroups(
-        lambda pushes: [([0], [1 / pushes[0]])], return_parts, wait_s_max=0
-    )
-
-    with pytest.raises(ZeroDivisionError):
-        await queue.submit("t", 0, size_bytes)
-    assert await queue.submit("t", 2, size_bytes) == 0.5
-
-
 class Store:
     """A distributor whose ingester records batches and gives a preset response."""
 
@@ -158,13 +148,13 @@ class Store:
         self.batches, self.response = [], response or PushResult()
         self.registry, self.calls_count = CollectorRegistry(), 0
         self.distributor = Distributor(
-            undivided(self),
+            self,
             overrides=StaticOverrides(Limits.from_mapping(limits)),
             metrics=DistributorMetrics(self.registry),
             clock=ManualClock(NOW_NS),
         )
 
-    async def push(self, group):
+    async def push(self, group, _=None):
         self.batches += batches_of(group)
         self.calls_count += 1
         if isinstance(self.response, Exception):
@@ -300,3 +290,107 @@ async def test_large_push_that_cannot_be_split_does_not_hold_up_others(monkeypat
     await large
 
     assert store.lines() == [("u", ["z"]), ("t", ["x", "y"])]
+
+
+async def test_only_a_small_group_is_prepared_on_the_event_loop(monkeypatch):
+    store, threads, run = Store(), [], GroupWork.run
+
+    def recording(work, pushes):
+        threads.append(threading.current_thread())
+        return run(work, pushes)
+
+    monkeypatch.setattr(GroupWork, "run", recording)
+    push = push_of((A, "x" * (INLINE_BYTES_MAX - 1_000)))
+    await store.together(push)
+    await store.together(push, push)
+
+    assert [each is threading.current_thread() for each in threads] == [True, False]
+
+
+@pytest.mark.parametrize("size_bytes", [1, ENOUGH_BYTES])
+async def test_error_in_a_group_fails_its_pushes_but_not_later_ones(size_bytes):
+    store, push = Store(), push_of((A, "x" * size_bytes))
+
+    with patch.object(GroupWork, "run", side_effect=ZeroDivisionError):
+        errors = await store.together(push, push)
+
+    assert [type(error) for error in errors] == [ZeroDivisionError] * 2
+    assert await store.together(push) == [None]
+
+
+async def test_failure_of_one_batch_does_not_reach_the_other_batches_of_its_group():
+    store, push = Store(), Store.push
+    store.distributor._overrides = SimpleNamespace(
+        limits_of=lambda tenant: Limits.from_mapping({"max_line_size": ord(tenant)})
+    )
+
+    async def failing(self, group, _):
+        if "t" in group.tenants:
+            raise DurabilityFailed("no")
+        await asyncio.sleep(0.01)
+        return await push(self, group)
+
+    with patch.object(Store, "push", failing):
+        errors = await store.together(push_of((A, "x")), push_of((A, "y"), tenant="u"))
+
+    assert [type(error) for error in errors] == [DurabilityFailed, type(None)]
+    assert store.lines() == [("u", ["y"])]
+
+
+@pytest.mark.parametrize(
+    ("error", "written"), [(LimitExceeded("no"), "xy"), (QuorumNotReached("no"), "x")]
+)
+async def test_large_push_goes_on_after_a_refusal_but_not_after_a_failure(
+    monkeypatch, error, written
+):
+    monkeypatch.setattr(preparation, "PART_ROWS_MAX", 1)
+    store = Store(PushResult({0: error}), max_line_size=3)
+    lines = "long", "x", "long", "y", "long"
+
+    [raised] = await store.together(push_of(*((A, line) for line in lines)))
+
+    assert raised.status == error.status
+    assert store.lines() == [("t", [line]) for line in written]
+
+
+async def test_large_push_completes_only_the_running_write_if_its_client_leaves(
+    monkeypatch,
+):
+    monkeypatch.setattr(preparation, "PART_ROWS_MAX", 1)
+    store, push = Store(), Store.push
+
+    async def leaving(self, group, _):
+        client.cancel()
+        await asyncio.sleep(0.01)
+        return await push(self, group)
+
+    monkeypatch.setattr(Store, "push", leaving)
+    client = asyncio.create_task(store.distributor.push(*push_of((A, "x"), (A, "y"))))
+    await asyncio.wait([client])
+    await asyncio.gather(*store.distributor._large_pushes)
+
+    assert store.lines() == [("t", ["x"])]
+
+
+@pytest.mark.parametrize(
+    ("burst_mb", "kind"), [(1, IngestionRateExceeded), (3, Overloaded)]
+)
+async def test_undecoded_push_is_refused_even_if_the_burst_was_raised(burst_mb, kind):
+    distributor = Store(ingestion_burst_size_mb=burst_mb).distributor
+
+    with pytest.raises(kind):
+        await distributor.refuse_above_burst(
+            Sender("t", "lines", 0), Charge("t", entries_count=1, size_bytes=2 << 20)
+        )
+
+
+async def test_unchecked_parts_are_not_written_even_if_the_burst_was_raised(
+    monkeypatch,
+):
+    monkeypatch.setattr(preparation, "PART_ROWS_MAX", 1)
+    store = Store(ingestion_burst_size_mb=1, max_line_size=0)
+    store.distributor._rates.overrides = StaticOverrides(Limits.from_mapping({}))
+
+    [error] = await store.together(push_of((A, "x" * (2**20 + 1)), (A, "y")))
+
+    assert (type(error), len(store.batches)) == (Overloaded, 1)

@@ -5,11 +5,12 @@ import threading
 from types import SimpleNamespace
 
 import pytest
-from fakes.ingesters import FakeIngester, batch_of, group_of_all
+from fakes.ingesters import batch_of, group_of_all
 from fakes.memory_store import MemoryStore
 from prometheus_client import CollectorRegistry
 
 from loki_py.base.runtime.clock import ManualClock
+from loki_py.cluster.protocols import STORED
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.config.units import DAY_NS, HOUR_NS
 from loki_py.deletion.active import ActiveTombstones
@@ -17,7 +18,6 @@ from loki_py.deletion.store import DeleteStore
 from loki_py.distributor import hidden
 from loki_py.distributor.hidden import HiddenEntries
 from loki_py.distributor.metrics import DistributorMetrics
-from loki_py.distributor.writes import undivided
 from loki_py.errors import Unavailable
 
 
@@ -32,9 +32,7 @@ async def store(monkeypatch):
     clock.advance(HOUR_NS)
     overrides = StaticOverrides(Limits.from_mapping({"retention_period": "7d"}))
     tombstones = ActiveTombstones(requests, overrides, clock)
-    sink = HiddenEntries(
-        undivided(FakeIngester()), tombstones, DistributorMetrics(registry), clock
-    )
+    service = HiddenEntries(tombstones, DistributorMetrics(registry), clock)
     logged = []
     log = SimpleNamespace(warning=lambda _, **fields: logged.append(fields))
     monkeypatch.setattr(hidden, "log", log)
@@ -45,25 +43,25 @@ async def store(monkeypatch):
         entries = [({"app": a}, now_ns - h * HOUR_NS, line) for a, h, line in rows]
         other = batch_of([({"app": "a"}, now_ns, "x")])
         group = group_of_all(other=other, **{tenant: batch_of(entries)})
-        assert (await sink.push(group, None)).rejected == {}
+        service.note(group, STORED)
 
     async def count(reason):
         async with asyncio.timeout(10):
-            while sink._waiting:  # noqa: ASYNC110  # no event to await
+            while service._waiting:  # noqa: ASYNC110  # no event to await
                 await asyncio.sleep(0.001)
         labels = {"reason": reason, "tenant": "t"}
         return registry.get_sample_value("loki_py_hidden_entries_total", labels)
 
-    await sink.start()
+    await service.start()
     yield SimpleNamespace(
         push=push,
         count=count,
         logged=logged,
         request=request,
         objects=objects,
-        sink=sink,
+        service=service,
     )
-    await sink.stop()
+    await service.stop()
 
 
 async def test_hidden_entries_are_counted_each_time_and_logged_once(store):
@@ -80,7 +78,7 @@ async def test_hidden_entries_are_counted_each_time_and_logged_once(store):
 async def test_push_of_current_entries_is_not_queued_for_a_tombstone_check(store):
     await store.push(("a", 0, "x"))
 
-    assert not store.sink._waiting
+    assert not store.service._waiting
 
 
 async def test_hanging_object_store_delays_no_push_and_the_queue_stays_bounded(
@@ -98,7 +96,7 @@ async def test_hanging_object_store_delays_no_push_and_the_queue_stays_bounded(
     for _ in range(20):
         await store.push(("a", 200, "x"))
         await asyncio.sleep(0)
-    assert len(store.sink._waiting) == 3
+    assert len(store.service._waiting) == 3
     ends.set()
 
     assert await store.count("retention") == 3

@@ -136,7 +136,7 @@ async def test_tenant_does_not_wait_for_the_hanging_shard_of_another_in_its_grou
     cluster, tenants = Cluster(4, factor=1, reject_old_samples=False), "abcdefgh"
     cluster.ingesters[0].hangs = True
     distributor = Distributor(
-        cluster.sink.push,
+        cluster.sink,
         overrides=cluster.router._overrides,
         metrics=DistributorMetrics(cluster.registry),
         clock=cluster.clock,

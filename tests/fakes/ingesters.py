@@ -85,7 +85,7 @@ class FakeIngester:
         self.tails.append(tail)
         return tail
 
-    async def push(self, group):
+    async def push(self, group, _=None):
         await self._inject_fault()
         self.groups.append(group)
         stored = self.taken_over if group.kind is PushKind.HANDOVER else self.batches

@@ -80,7 +80,7 @@ THRESHOLDS = {
     "compaction.service.ROUND_NS": (1,),
     "compaction.windows.JOB_BYTES": (30 << 10, 100 << 10),
     "compaction.windows.PACK_BYTES_MIN": (10 << 10, 20 << 10),
-    "distributor.groups.INLINE_BYTES_MAX": (0, 1_000),
+    "distributor.preparer.INLINE_BYTES_MAX": (0, 1_000),
     "ingester.cutter.INDEXED_AT_ONCE_MAX": (1,),
     "ingester.head.ARRIVALS_MAX": (3,),
     "ingester.head.LONG_BYTES": (500,),

@@ -335,7 +335,7 @@ class Server:
     def _observe_pushes(self, ingester) -> None:
         push = ingester.push
 
-        def observed(group):
+        def observed(group, _on_decided=None):
             self._on_push(group)
             return push(group)
 

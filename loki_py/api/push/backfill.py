@@ -1,22 +1,21 @@
 """The backfill route: it accepts push bodies and responds with counts of entries."""
 
-from dataclasses import dataclass
-
 import msgspec
-from starlette.types import ASGIApp, Receive, Scope, Send
+from starlette.types import ASGIApp
 
 from loki_py.api.auth.gates import Access, push_gate
 from loki_py.api.context import ApiContext
+from loki_py.api.http.bodies import BodyReservation
 from loki_py.api.http.errors import failure_of
-from loki_py.api.push.bodies import PushBody, PushCaps
+from loki_py.api.push.bodies import PushCaps
 from loki_py.api.push.handler import (
     Acceptor,
-    DecodingStore,
     Dialect,
+    PushedBody,
     PushRoute,
     text_of,
 )
-from loki_py.distributor.backfill import FORMAT, Backfill
+from loki_py.distributor.backfill import Backfill
 from loki_py.distributor.sender import Origin
 from loki_py.model.backfill import BACKFILL_PATH, VERBATIM
 from loki_py.wire.push import PushDecoder
@@ -28,34 +27,19 @@ _DIALECT = Dialect(
 )
 
 
-@dataclass(frozen=True, slots=True)
-class _BackfillDestination:
-    backfill: Backfill
-    is_verbatim: bool
-
-    async def push(
-        self, tenant: str, source: PushBody, *, origin: Origin, **_: object
-    ) -> bytes:
-        batch = await source.decoded()
-        result = await self.backfill.push(
-            tenant, batch, is_verbatim=self.is_verbatim, origin=origin
-        )
-        return msgspec.json.encode(result)
-
-
 def backfill_route(backfill: Backfill, context: ApiContext, caps: PushCaps) -> ASGIApp:
     """Return the handler for the path of `BACKFILL_ROUTES`."""
     decoder = PushDecoder()
 
-    def route_of(*, is_verbatim: bool) -> PushRoute:
-        destination = _BackfillDestination(backfill, is_verbatim)
-        store = DecodingStore(decoder, destination, caps, FORMAT)
-        return PushRoute(Acceptor(store, context, caps), _DIALECT)
+    async def submit(
+        tenant: str, pushed: PushedBody, reservation: BodyReservation, origin: Origin
+    ) -> bytes:
+        is_verbatim = VERBATIM.encode() in pushed.query.split(b"&")
+        body = pushed.with_decoder(decoder, caps, reservation)
+        del pushed  # so that `body` has the only reference and can free it early
+        result = await backfill.push(
+            tenant, await body.decoded(), is_verbatim=is_verbatim, origin=origin
+        )
+        return msgspec.json.encode(result)
 
-    normal, verbatim = route_of(is_verbatim=False), route_of(is_verbatim=True)
-
-    async def handle(scope: Scope, receive: Receive, send: Send) -> None:
-        is_verbatim = VERBATIM.encode() in scope["query_string"].split(b"&")
-        await (verbatim if is_verbatim else normal)(scope, receive, send)
-
-    return handle
+    return PushRoute(Acceptor(submit, context, caps), _DIALECT)

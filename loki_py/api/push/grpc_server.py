@@ -1,4 +1,4 @@
-"""The gRPC server for pushes; the only module of the API that imports gRPC.
+"""The gRPC server for pushes.
 
 gRPC's decompression has no size limit, so we turn it off and decompress messages
 ourselves, under the size limits for pushes. Access is checked before a message is read.

@@ -8,7 +8,7 @@ this code, and so do calls over gRPC (`api.push.grpc_calls`).
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple, Protocol, TypeAlias
+from typing import NamedTuple, TypeAlias
 
 from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
@@ -63,82 +63,44 @@ class PushedBody(NamedTuple):
     path: str = ""
     query: bytes = b""
 
+    def with_decoder(
+        self,
+        decoder: Decoder,
+        caps: PushCaps,
+        reservation: BodyReservation,
+        **arguments: object,
+    ) -> PushBody:
+        """Return the body, ready to be decoded with these further arguments."""
+        arguments["content_type"] = self.content_type
+        arguments["content_encoding"] = self.content_encoding
+        return PushBody(self.body, decoder, arguments, caps, reservation)
+
 
 ReadPushed: TypeAlias = Callable[[BodyReservation], Awaitable[PushedBody]]
 """Reads the body of one request and counts its bytes in the `BodyReservation`."""
 
 
-class Destination(Protocol):
-    """Decodes and stores pushes; see `Distributor`."""
-
-    async def push(
-        self,
-        tenant: str,
-        source: PushBody,
-        /,
-        *,
-        push_format: str,
-        policy: str,
-        origin: Origin,
-    ) -> bytes | None:
-        """Return the JSON of the response, if it has a body."""
-        ...
-
-
-Store: TypeAlias = Callable[
-    [str, ReadPushed, BodyReservation, Origin], Awaitable[bytes | None]
+Submit: TypeAlias = Callable[
+    [str, PushedBody, BodyReservation, Origin], Awaitable[bytes | None]
 ]
-"""Reads, decodes and stores a tenant's push; returns the response's JSON, if any."""
+"""Hands a tenant's body to the distributor; the result is the response's JSON, if any.
 
-
-@dataclass(frozen=True, slots=True)
-class DecodingStore:
-    """A `Store` that leaves it to the destination when to run a `Decoder`.
-
-    Attributes:
-        format: the format's name in metrics.
-        how: returns extra keyword arguments for the decoder, given a tenant and a path.
-    """
-
-    decoder: Decoder
-    destination: Destination
-    caps: PushCaps
-    format: str
-    how: Callable[[str, str], Mapping[str, Any]] = lambda *_: {}
-
-    async def __call__(
-        self,
-        tenant: str,
-        read: ReadPushed,
-        reservation: BodyReservation,
-        origin: Origin,
-    ) -> bytes | None:
-        pushed = await read(reservation)
-        arguments = {
-            "content_type": pushed.content_type,
-            "content_encoding": pushed.content_encoding,
-            **self.how(tenant, pushed.path),
-        }
-        body = PushBody(pushed.body, self.decoder, arguments, self.caps, reservation)
-        policy = pushed.policy
-        del pushed  # so that `body` has the only reference and can free it early
-        return await self.destination.push(
-            tenant, body, push_format=self.format, policy=policy, origin=origin
-        )
+It should not keep the `PushedBody`, so that a large body is freed once it is decoded.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Acceptor:
-    """Stores pushes of one format, within the limit on bytes in flight."""
+    """Reads and submits pushes of one format, within the limit on bytes in flight."""
 
-    store: Store
+    submit: Submit
     context: ApiContext
     caps: PushCaps
 
     async def take(
         self, tenant: str, read: ReadPushed, origin: Origin = NO_ORIGIN
     ) -> bytes | None:
-        """Read, decode and store one push; return the result of the `Store`.
+        """Read one push, and return the result of `submit`.
 
         A rate limit error is delayed in proportion to the size of the push. Otherwise
         the client could retry at once, and its retries would slow down other tenants.
@@ -149,7 +111,9 @@ class Acceptor:
         latest_s = loop.time() + REFUSED_S_MAX
         try:
             with self.caps.reservation(tenant) as reservation:
-                return await self.store(tenant, read, reservation, origin)
+                return await self.submit(
+                    tenant, await read(reservation), reservation, origin
+                )
         except IngestionRateExceeded as error:
             # The traceback would keep the decoded entries in memory during the sleep.
             refusal = error.with_traceback(None)
@@ -314,9 +278,20 @@ def loki_acceptor(
     distributor: Distributor, context: ApiContext, caps: PushCaps
 ) -> Acceptor:
     """Return the acceptor for Loki's pushes, over HTTP or gRPC."""
+    decoder = PushDecoder()
 
-    def decoder_args(_tenant: str, path: str) -> Mapping[str, Any]:
-        return {"legacy": path == LEGACY_PATH, "is_grpc": path == GRPC_PATH}
+    def submit(
+        tenant: str, pushed: PushedBody, reservation: BodyReservation, origin: Origin
+    ) -> Awaitable[None]:
+        body = pushed.with_decoder(
+            decoder,
+            caps,
+            reservation,
+            legacy=pushed.path == LEGACY_PATH,
+            is_grpc=pushed.path == GRPC_PATH,
+        )
+        return distributor.push(
+            tenant, body, push_format=FORMAT, policy=pushed.policy, origin=origin
+        )
 
-    store = DecodingStore(PushDecoder(), distributor, caps, FORMAT, decoder_args)
-    return Acceptor(store, context, caps)
+    return Acceptor(submit, context, caps)

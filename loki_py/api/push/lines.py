@@ -19,7 +19,6 @@ from loki_py.api.push.handler import (
     Dialect,
     PushedBody,
     PushRoute,
-    ReadPushed,
     text_of,
 )
 from loki_py.api.push.lines_parameters import LinesParameters
@@ -48,8 +47,8 @@ _ENTRY_BYTES = 20
 """The size of an entry's timestamp, stream and offset."""
 
 
-class _LinesStore:
-    """A `handler.Store`; the response has a body only if there are warnings."""
+class _LinesSubmit:
+    """A `handler.Submit`; the response has a body only if there are warnings."""
 
     def __init__(
         self,
@@ -67,11 +66,10 @@ class _LinesStore:
     async def __call__(
         self,
         tenant: str,
-        read: ReadPushed,
+        pushed: PushedBody,
         reservation: BodyReservation,
         origin: Origin,
     ) -> bytes | None:
-        pushed = await read(reservation)
         limits, now_ns = self._overrides.limits_of(tenant), self._clock.now_ns()
         lines_count, size_bytes, decoded = await asyncio.wrap_future(
             self._threads.of(tenant).submit(
@@ -84,7 +82,7 @@ class _LinesStore:
                 sender = Sender(tenant, FORMAT, limits.retention_period_ns, origin)
                 size_bytes = max(size_bytes, refused_bytes)
                 charge = Charge(tenant, lines_count, size_bytes)
-                await self._distributor.take_from_rate(sender, charge)
+                await self._distributor.refuse_above_burst(sender, charge)
             elif batch is not None:
                 await self._distributor.push(
                     tenant,
@@ -153,7 +151,7 @@ def lines_route(
 ) -> PushRoute:
     """Return the handler for the path of `LINES_ROUTES`."""
     acceptor = Acceptor(
-        _LinesStore(distributor, overrides, context, caps), context, caps
+        _LinesSubmit(distributor, overrides, context, caps), context, caps
     )
     return PushRoute(
         acceptor, Dialect(LINES_ROUTES, "push failed", failure_of, text_of)

@@ -5,16 +5,17 @@ message; the HTTP status serves as the error code.
 Internal errors are 503, because exporters do not retry after a 500.
 """
 
-from collections.abc import Mapping
+from collections.abc import Awaitable
 from dataclasses import replace
-from typing import Any
 
 from loki_py.api.context import ApiContext
+from loki_py.api.http.bodies import BodyReservation
 from loki_py.api.http.errors import Failure, failure_of
 from loki_py.api.push.bodies import PushCaps
-from loki_py.api.push.handler import Acceptor, DecodingStore, Dialect, text_of
+from loki_py.api.push.handler import Acceptor, Dialect, PushedBody, text_of
 from loki_py.config.limits import Overrides
 from loki_py.config.otlp import DefaultOtlpRules
+from loki_py.distributor.sender import Origin
 from loki_py.distributor.service import Distributor
 from loki_py.wire.otlp import FORMAT, OtlpDecoder
 from loki_py.wire.otlp_responses import encode_status
@@ -37,20 +38,28 @@ def otlp_acceptor(
     defaults: DefaultOtlpRules = _LOKIS_DEFAULTS,
 ) -> Acceptor:
     """Return the acceptor for exports that arrive over HTTP or gRPC."""
+    decoder = OtlpDecoder()
 
-    def decoder_args(tenant: str, _path: str) -> Mapping[str, Any]:
+    def submit(
+        tenant: str, pushed: PushedBody, reservation: BodyReservation, origin: Origin
+    ) -> Awaitable[None]:
         limits = overrides.limits_of(tenant)
-        return {
-            "rules": defaults.applied_to(limits.otlp_rules),
-            "now_ns": context.clock.now_ns(),
+        body = pushed.with_decoder(
+            decoder,
+            caps,
+            reservation,
+            rules=defaults.applied_to(limits.otlp_rules),
+            now_ns=context.clock.now_ns(),
             # A push that the tenant's rate limit admits is not too large.
-            "repeated_bytes_max": max(
+            repeated_bytes_max=max(
                 caps.decoded_bytes_max, limits.ingestion_burst_bytes
             ),
-        }
+        )
+        return distributor.push(
+            tenant, body, push_format=FORMAT, policy=pushed.policy, origin=origin
+        )
 
-    store = DecodingStore(OtlpDecoder(), distributor, caps, FORMAT, decoder_args)
-    return Acceptor(store, context, caps)
+    return Acceptor(submit, context, caps)
 
 
 def otlp_failure_of(error: Exception) -> Failure:

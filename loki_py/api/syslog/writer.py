@@ -56,9 +56,9 @@ class SyslogWriter:
             self._metrics.messages.inc(len(entries.batch))
             for reason, count in entries.adjusted.items():
                 self._metrics.adjusted(reason, count)
-            await self._store(entries, now_ns)
+            await self._push(entries, now_ns)
 
-    async def _store(self, entries: Entries, arrived_ns: int | None) -> None:
+    async def _push(self, entries: Entries, arrived_ns: int | None) -> None:
         """Push entries; a retry has the same timestamps, so it adds no entry twice.
 
         Args:
@@ -69,8 +69,8 @@ class SyslogWriter:
         for failures in itertools.count():
             limits = self._overrides.limits_of(self._tenant)
             if size_bytes > _push_bytes_max(limits) > 0 and (half := len(batch) // 2):
-                await self._store(entries.slice(0, half), arrived_ns)
-                await self._store(entries.slice(half, len(batch)), arrived_ns)
+                await self._push(entries.slice(0, half), arrived_ns)
+                await self._push(entries.slice(half, len(batch)), arrived_ns)
                 return
             try:
                 await self._distributor.push(
@@ -87,7 +87,7 @@ class SyslogWriter:
                             entries, counts, limits, arrived_ns
                         )
                         self._metrics.adjusted("time_replaced", len(late.batch))
-                        await self._store(late, None)
+                        await self._push(late, None)
                         count -= len(late.batch)
                     self._metrics.dropped("refused", count, error=reason)
                     return

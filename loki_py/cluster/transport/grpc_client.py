@@ -20,6 +20,7 @@ from loki_py.cluster.protocols import (
     CALLS,
     POLLS_VERSION,
     InstanceLost,
+    OnDecided,
     PatternsInMemory,
     PushResult,
     Selection,
@@ -185,7 +186,7 @@ class GrpcIngester:
             response = await call(data, timeout=STATUS_S_MAX, metadata=[self._callee])
             return decode_message(response, kind)[0]
 
-    async def push(self, group: GroupBatch) -> PushResult:
+    async def push(self, group: GroupBatch, _: OnDecided | None = None) -> PushResult:
         """Store the group on the remote ingester; see `EntrySink.push`.
 
         Raises: InstanceLost if it is not known whether the group was stored.

@@ -64,9 +64,11 @@ class IngesterCalls(ReadCalls):
         group = decode_group(
             request, payload, partial(decode_labels, cache=self._labels)
         )
-        return encode_result(await self._stored(group, len(payload)))
+        return encode_result(await self._push_within_limit(group, len(payload)))
 
-    async def _stored(self, group: GroupBatch, size_bytes: int) -> PushResult:
+    async def _push_within_limit(
+        self, group: GroupBatch, size_bytes: int
+    ) -> PushResult:
         if self._pushes_bytes + size_bytes > PUSHES_BYTES_MAX:
             raise Overloaded(
                 f"pushes in progress have {self._pushes_bytes} bytes, and {size_bytes} "

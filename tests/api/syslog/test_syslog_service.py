@@ -27,7 +27,6 @@ from loki_py.config.loader import parse_config
 from loki_py.config.units import HOUR_NS, MINUTE_NS, print_time
 from loki_py.distributor.metrics import DistributorMetrics
 from loki_py.distributor.service import Distributor
-from loki_py.distributor.writes import undivided
 from loki_py.errors import ConfigInvalid, LimitExceeded, NotReady, QuorumNotReached
 
 
@@ -49,7 +48,7 @@ class Receiver:
         )
         pushes = SimpleNamespace(
             distributor=Distributor(
-                undivided(self), overrides=overrides, metrics=metrics, clock=clock
+                self, overrides=overrides, metrics=metrics, clock=clock
             )
         )
         base = SimpleNamespace(
@@ -78,7 +77,7 @@ class Receiver:
         self.is_blocked = False
         await self.service.stop()
 
-    async def push(self, group):
+    async def push(self, group, _=None):
         batch = group.rows.entries()
         self.times.update(batch.timestamp_ns.tolist())
         await until(lambda: not self.is_blocked)
