@@ -307,9 +307,9 @@ class Run:
                 await count("push", push(agents.all[:1]))
                 for name, query in self._panels().items():
                     await count(name, connection.send(query))
+        # Periodic tasks add to some rounds, so the smallest counts are compared.
         idle = min(counts.pop("idle"))
-        medians = {n: round(statistics.median(of)) - idle for n, of in counts.items()}
-        self._report("calls", **medians)
+        self._report("calls", **{name: min(of) - idle for name, of in counts.items()})
 
     async def _burst(self, clients: int, *, may_refuse: bool) -> dict[str, object]:
         most = min(BURST_PUSHES_MAX, BURST_LINES_MAX // self._args.lines)

@@ -79,9 +79,15 @@ class LevelDetector:
             text = text if stated.null_count or is_default else text[:0]
         _, names, starts = run(
             "find_levels",
-            *(text, offsets, *given, int(is_default), count, *self._arguments),
+            text,
+            offsets,
+            *given,
+            int(is_default),
+            count,
+            *self._arguments,
             Output(np.uint8, len(text)),
-            *(Output(np.uint8, size_bytes), Output(np.int64, count + 1)),
+            Output(np.uint8, size_bytes),
+            Output(np.int64, count + 1),
         )
         copies = map(pa.py_buffer, (starts.copy(), names[: starts[-1]].copy()))
         return pa.Array.from_buffers(pa.large_string(), count, [None, *copies])

@@ -163,20 +163,43 @@ def columns_of(
 
 
 def _decoded(form: str, body: bytes, ends: bytes, capacity: Sequence[int]) -> _Outputs:
-    (streams, rows, pairs), size, bodies = capacity, len(body), len(ends) // 4
+    streams, rows, pairs = capacity
+    size = len(body)
+    bodies = len(ends) // 4
     text = Output(np.uint8, size)
-    by_row, by_pair = Output(np.int64, rows + 2), Output(np.int64, pairs + 2)
+    by_row = Output(np.int64, rows + 2)
+    by_pair = Output(np.int64, pairs + 2)
     is_small = size <= LAID_OUT_BYTES_MAX
     cells = size // _BYTES_PER_CELL * is_small
     outputs = run(
         f"decode_{form}",
-        *(body, ends, bodies, LABELS_BYTES_MAX, streams, rows, pairs),
-        *(Output(np.uint32, n) for n in (3, 3 * bodies, 1, 3 * (streams + 1))),
-        *(by_row, by_pair, text, by_row, text, by_pair, text, by_pair),
+        body,
+        ends,
+        bodies,
+        LABELS_BYTES_MAX,
+        streams,
+        rows,
+        pairs,
+        Output(np.uint32, 3),  # counts
+        Output(np.uint32, 3 * bodies),  # counts_after
+        Output(np.uint32, 1),  # outcome
+        Output(np.uint32, 3 * (streams + 1)),  # stream
+        by_row,  # time
+        by_pair,  # pair_row
+        text,  # line
+        by_row,  # line_offset
+        text,  # name
+        by_pair,  # name_offset
+        text,  # value
+        by_pair,  # value_offset
         cells,
-        *(Output(np.uint32, n) for n in (4, METADATA_COLUMNS_MAX, pairs * is_small)),
-        *(Output(np.int64, rows * is_small), Output(np.uint8, cells // 8 + 1)),
-        *(Output(np.int64, cells + 1), Output(np.uint8, size * is_small)),
+        Output(np.uint32, 4),  # summary
+        Output(np.uint32, METADATA_COLUMNS_MAX),  # first_pair
+        Output(np.uint32, pairs * is_small),  # pair_column
+        Output(np.int64, rows * is_small),  # row_bytes
+        Output(np.uint8, cells // 8 + 1),  # validity
+        Output(np.int64, cells + 1),  # cell_offset
+        Output(np.uint8, size * is_small),  # cell_text
     )
     return _Outputs._make(outputs)
 

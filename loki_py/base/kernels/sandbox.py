@@ -14,6 +14,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import msgspec
 import numpy as np
 import numpy.typing as npt
 import wasmtime
@@ -35,7 +36,7 @@ _PAGE_BYTES = 65_536
 _FILE = Path(__file__).with_name("kernels.wasm")
 
 
-class Output(NamedTuple):
+class Output(msgspec.Struct, frozen=True):
     """A buffer that a kernel writes to; it is not zeroed first."""
 
     kind: type[np.generic]
@@ -92,7 +93,7 @@ class Sandbox:
             end += -end % PADDING
             numbers.append(end)
             if isinstance(each, Output):
-                outputs.append((*each, end))
+                outputs.append((each.kind, each.length, end))
                 end += np.dtype(each.kind).itemsize * each.length + PADDING
                 continue
             if isinstance(each, DirectInput):
