@@ -280,7 +280,7 @@ def test_tasks_that_nobody_awaits_are_supervised():
         "api.query.tail", "api.route", "app.serve", "base.runtime.shared_calls",
         "base.runtime.tasks", "cluster.replicas.collection", "cluster.replicas.outbox",
         "compaction.service", "importing.feeder.service", "querier.service",
-        "cluster.transport.tail_calls", "querier.tail.hub",
+        "querier.tail.hub",
         "querier.tail.replicated_feed", "storage.upload_watch", "app.http_server",
         "app.worker_server", "workers.link", "workers.pool",
     }  # fmt: skip

@@ -8,7 +8,7 @@ from typing import Never, TypeVar
 from loki_py.app.base import Base
 from loki_py.app.member_settings import address_of
 from loki_py.app.membership import CompactorRing, Member, RulerRing
-from loki_py.app.shared_formats import READS
+from loki_py.app.shared_formats import READS, READS_MIN
 from loki_py.base.runtime.clock import new_ulid
 from loki_py.base.runtime.lifecycle import Service
 from loki_py.ring.claim_keys import ClaimKeys
@@ -89,7 +89,7 @@ def rings_of(base: Base) -> ProcessRings:
         reads=READS,
     )
     ulid = new_ulid(clock.now_ns())
-    heartbeats = Heartbeats(kv, settings, ulid[-PROCESS_ID_CHARS:], clock)
+    heartbeats = Heartbeats(kv, settings, ulid[-PROCESS_ID_CHARS:], clock, READS_MIN)
     ingesters = DataRing(kv, settings, clock=clock)
     heartbeats.add_watcher(ingesters)
 

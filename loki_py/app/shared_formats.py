@@ -34,3 +34,6 @@ READS: Mapping[str, int] = {
     "rules": rule_store.VERSION,
     "store-marks": identity.VERSION,
 }
+
+READS_MIN: Mapping[str, int] = {CALLS: grpc_names.CALLS_VERSION_MIN}
+"""What a member must read, so that this release can share a cluster with it."""

@@ -26,9 +26,6 @@ T_co = TypeVar("T_co", covariant=True)
 CALLS = "calls"
 """The name under which a ring entry advertises its version of the gRPC protocol."""
 
-POLLS_VERSION = 6
-"""The version that added `Follow` and `Poll` for tails, and `Labels`."""
-
 
 class InstanceLost(Unavailable):
     """An instance did not respond or disconnected; other replicas may have its data."""

@@ -9,6 +9,7 @@ them. Used on one event loop.
 """
 
 import asyncio
+from collections.abc import Mapping
 from contextlib import suppress
 
 from loki_py.base.runtime.clock import Clock
@@ -31,6 +32,9 @@ _log = logger_of("ring")
 class Heartbeats(TaskService):
     """Sends the heartbeat of this process, and passes all heartbeats to its watchers.
 
+    Args:
+        reads_min: the versions of shared formats that other members must read.
+
     Attributes:
         process_id: unique and short, because the store keeps every heartbeat.
         watcher: has the heartbeats of all processes. Only these keys change often
@@ -40,8 +44,14 @@ class Heartbeats(TaskService):
     """
 
     def __init__(
-        self, kv: KvStore, settings: RingSettings, process_id: str, clock: Clock
+        self,
+        kv: KvStore,
+        settings: RingSettings,
+        process_id: str,
+        clock: Clock,
+        reads_min: Mapping[str, int] | None = None,
     ) -> None:
+        self._reads_min = reads_min or {}
         self.process_id, self.store_error = process_id, ""
         self._kv, self._settings, self._clock = kv, settings.of_heartbeats, clock
         self._key = self._settings.instance_key(process_id)
@@ -74,16 +84,23 @@ class Heartbeats(TaskService):
                 await self._kv.delete(self._key)
 
     def reason_not_ready(self) -> str | None:
-        """Halt a rolling upgrade from a release that knows no heartbeat keys.
+        """Halt a rolling upgrade that skips a release.
 
-        A process of such a release that starts after us does not count.
+        A process of too old a release that starts after us does not count.
         """
         running = (each for watcher in self._watchers for each in watcher.writable())
         for each in running:
-            if not each.process_id and each.started_ns <= self._started_ns:
+            if each.started_ns > self._started_ns:
+                continue
+            if not each.process_id:
                 return (
                     f"{each.instance_id} runs 0.2.0 or an earlier release; upgrade all"
                     " members to 0.3.0 first, or stop all of that release"
+                )
+            if any(each.reads.get(f, 0) < low for f, low in self._reads_min.items()):
+                return (
+                    f"{each.instance_id} runs {each.release}, which is too old; upgrade"
+                    " all members to its next release first, or stop all that run it"
                 )
         return None
 

@@ -404,18 +404,8 @@ class PollRequest(msgspec.Struct):
     digests: str
 
 
-class TailRequest(msgspec.Struct):
-    """Subscribe to the new entries of one selector, as releases up to 0.3.0 do."""
-
-    tenant: str
-    matchers: tuple[Matcher, ...]
-    restrictions: Restrictions = ()
-
-
 class TailUpdate(msgspec.Struct):
     """New entries. Payload: the batch, then its label strings.
-
-    The first message of a `Tail` call has no rows: it signals that the tail has begun.
 
     Attributes:
         dropped: how many entries were dropped because the queue was full.
@@ -595,7 +585,6 @@ REQUESTS: Mapping[str, type[Any]] = {
     "Labels": LabelsRequest,
     "Follow": FollowRequest,
     "Poll": PollRequest,
-    "Tail": TailRequest,
     "Flush": FlushRequest,
     "Evict": EvictRequest,
     "DropCopies": DropCopiesRequest,
@@ -614,5 +603,5 @@ MULTIPLEXED = frozenset(
 )
 """The frequent methods, whose calls may share a stream; see `call_streams`."""
 
-STREAMED = frozenset({"Read", "Map", "MapPacks", "Tail"})
+STREAMED = frozenset({"Read", "Map", "MapPacks"})
 """The methods that respond with several messages."""

@@ -10,9 +10,10 @@ from loki_py.deletion import requests
 from loki_py.deletion.store import DeleteStore
 from loki_py.errors import DataUnreadable
 
-READ_BY_0_3_0 = {
+READ_BY_0_4_0 = {
     "alerts": 1,
-    "calls": 5,
+    "calls": 6,
+    "claims": 1,
     "deletes": 1,
     "index": 1,
     "messages": 1,
@@ -25,15 +26,12 @@ READ_BY_0_3_0 = {
 NEGOTIATED = {"calls"}
 """Formats whose writers check `InstanceDesc.reads` before they choose a version."""
 
-IGNORED_BY_EARLIER_RELEASES = {"claims": 1}
-
 
 def test_writers_negotiate_each_format_that_the_previous_release_cannot_read():
     """If this fails, see "A new version of a shared format" in CONTRIBUTING.md."""
-    safe = READ_BY_0_3_0 | IGNORED_BY_EARLIER_RELEASES
-    newer = {name for name in READS if READS[name] > safe.get(name, 0)}
+    newer = {name for name in READS if READS[name] > READ_BY_0_4_0.get(name, 0)}
 
-    assert newer == NEGOTIATED
+    assert newer <= NEGOTIATED
 
 
 async def test_error_says_that_a_pack_is_from_a_newer_release(monkeypatch):

@@ -537,10 +537,14 @@ def test_disk_lost_during_an_upgrade_is_repaired_and_no_request_fails(
     assert_no_request_failed(load)
 
 
+@pytest.mark.parametrize(
+    ("release", "reason"),
+    [(TOO_OLD, "runs 0.2.0 or an earlier release"), ("6369808a", "which is too old")],
+)
 def test_upgrade_that_skips_a_release_halts_until_all_have_stopped(
-    new_cluster, tmp_path
+    new_cluster, tmp_path, release, reason
 ):
-    cluster, old = new_cluster(is_quick=True), prefix_of(TOO_OLD, tmp_path)
+    cluster, old = new_cluster(is_quick=True), prefix_of(release, tmp_path)
     first, *others = nodes = [Node(cluster, name, {"target": "all"}) for name in "abc"]
     for node in nodes:
         node.prefix, cluster.nodes[node.name] = old, node
@@ -556,7 +560,7 @@ def test_upgrade_that_skips_a_release_halts_until_all_have_stopped(
     assert first.stop() == 0
     first.prefix = ()
     first.spawn()
-    until(lambda: "runs 0.2.0 or an earlier release" in readiness())
+    until(lambda: reason in readiness())
 
     for node in others:
         assert node.stop() == 0

@@ -13,7 +13,7 @@ from loki_py.wire.label_cache import LabelCache
 from loki_py.wire.messages import (
     Done,
     ReleaseRequest,
-    TailRequest,
+    SeriesRequest,
     TailUpdate,
     decode_message,
     encode_message,
@@ -83,12 +83,12 @@ def test_matchers_are_sent_as_name_operator_and_value():
     matcher = Matcher("a", MatchType.REGEXP, "b")
     assert matcher.matches("b")
 
-    data = encode_message(TailRequest("t", (matcher,)))
+    data = encode_message(SeriesRequest("t", (matcher,), 0, 1))
 
     assert b'"matchers":[{"name":"a","type":"=~","value":"b"}]' in data
-    assert decode_message(data, TailRequest)[0].matchers == (matcher,)
+    assert decode_message(data, SeriesRequest)[0].matchers == (matcher,)
     with pytest.raises(CorruptData):
-        decode_message(data.replace(b"=~", b"<>"), TailRequest)
+        decode_message(data.replace(b"=~", b"<>"), SeriesRequest)
 
 
 def test_error_for_an_unknown_version_names_it_and_the_supported_version():

@@ -18,7 +18,6 @@ from loki_py.base.runtime.tasks import Tasks
 from loki_py.base.runtime.tracebacks import drop_tracebacks
 from loki_py.cluster.protocols import (
     CALLS,
-    POLLS_VERSION,
     InstanceLost,
     OnDecided,
     PatternsInMemory,
@@ -34,7 +33,6 @@ from loki_py.cluster.transport.grpc_calls import decode_result, failures_of
 from loki_py.cluster.transport.tail_calls import (
     POLL_S_MAX,
     PolledSubscription,
-    StreamedSubscription,
 )
 from loki_py.config.grpc_schema import IngesterClientConfig
 from loki_py.config.units import NS_PER_S
@@ -43,7 +41,6 @@ from loki_py.model.group_batch import GroupBatch
 from loki_py.model.label_policy import matchers_in, restrictions_in
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Conditions
-from loki_py.model.stream_list import StreamList
 from loki_py.ring.desc import InstanceDesc, Placement
 from loki_py.scan.spec import Scan
 from loki_py.wire import messages as wire
@@ -123,7 +120,6 @@ class GrpcIngester:
         for name in wire.REQUESTS:
             new = channel.unary_stream if name in wire.STREAMED else channel.unary_unary
             self._methods[name] = new(names.method_of(name, version))
-        self._takes_polls = version >= POLLS_VERSION
         self._shared_bytes_max = shared_bytes_max(self._message_bytes_max)
         open_stream = partial(
             channel.stream_stream(names.method_of(names.CALL_STREAM, version)),
@@ -253,11 +249,6 @@ class GrpcIngester:
         start_ns: int,
         end_ns: int,
     ) -> WithWarnings[Collection[str]]:
-        if not self._takes_polls:
-            streams, missing = await self.series(
-                tenant, matchers, start_ns=start_ns, end_ns=end_ns
-            )
-            return WithWarnings(StreamList.of(streams).listed(name), missing)
         request = wire.LabelsRequest(
             tenant,
             matchers_in(matchers),
@@ -284,15 +275,7 @@ class GrpcIngester:
         return PatternsInMemory(header.writer, rows, tuple(header.covered))
 
     def tail(self, tenant: str) -> Subscription:
-        if self._takes_polls:
-            return PolledSubscription(self, tenant, self._labels, self._releases)
-
-        def start(selector: Conditions) -> Any:
-            matchers, restrictions = matchers_in(selector), restrictions_in(selector)
-            request = wire.TailRequest(tenant, matchers, restrictions)
-            return self._call("Tail", encode_message(request))
-
-        return StreamedSubscription(self.instance_id, start, self._labels)
+        return PolledSubscription(self, tenant, self._labels, self._releases)
 
     async def flush(self) -> None:
         await self.fetch("Flush", wire.FlushRequest())

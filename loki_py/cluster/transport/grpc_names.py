@@ -6,7 +6,7 @@ CALLS_VERSION = 6
 """The newest version of this protocol, which a ring entry advertises. It is a part of
 the gRPC service's name, so a process cannot serve a call of a version that it lacks."""
 
-CALLS_VERSION_MIN = 5
+CALLS_VERSION_MIN = 6
 """The version of the previous release. To us, members of earlier ones are absent."""
 
 CALL_STREAM = "Calls"

@@ -5,24 +5,21 @@ and each `Poll` fetches what has arrived, except the entries that the caller has
 from another replica. Both share a call stream. A response that is lost takes its
 entries with it, so any failure ends the subscription.
 
-Releases up to 0.3.0 have one streaming call `Tail` for each selector instead. Used on
-one event loop.
+Used on one event loop.
 """
 
 import asyncio
 import secrets
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, closing, suppress
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from contextvars import Context
 from dataclasses import dataclass, field
-from typing import Any, cast
 
-import grpc
 import numpy as np
 
 from loki_py.base.runtime.tasks import Tasks
-from loki_py.cluster.protocols import Arrivals, EntryFeed, InstanceLost, Subscription
+from loki_py.cluster.protocols import Arrivals, EntryFeed, Subscription
 from loki_py.cluster.replicas.remote_fragments import Peer
 from loki_py.cluster.transport.dispatch import Method
 from loki_py.cluster.transport.grpc_calls import failures_of
@@ -46,9 +43,6 @@ POLL_S_MAX = 30.0
 IDLE_S_MAX = 2 * POLL_S_MAX
 """A session that is not polled for this long is ended."""
 
-STREAMED_MESSAGES_MAX = 64
-"""How many messages of release 0.3.0 are read ahead."""
-
 _NOTHING = no_rows((), Columns())
 _EMPTY_UPDATE = encode_update(_NOTHING)
 
@@ -71,7 +65,7 @@ class TailCalls:
         self._sessions: dict[str, _Session] = {}
 
     def methods(self) -> Mapping[str, Method]:
-        return {"Follow": self.follow, "Poll": self.poll, "Tail": self.tail}
+        return {"Follow": self.follow, "Poll": self.poll}
 
     async def follow(self, request: wire.FollowRequest, _: memoryview) -> bytes:
         name = request.session
@@ -98,18 +92,6 @@ class TailCalls:
                     arrivals = await session.subscription.arrivals(known)
                 session.unsent += _messages_of(arrivals)
         return session.unsent.popleft() if session.unsent else _EMPTY_UPDATE
-
-    async def tail(
-        self, request: wire.TailRequest, _: memoryview
-    ) -> AsyncIterator[bytes]:
-        """Send new entries until the caller ends the call."""
-        with closing(self._feed.tail(request.tenant)) as subscription:
-            subscription.follow([(*request.matchers, *request.restrictions)])
-            await subscription.begun()
-            yield _EMPTY_UPDATE
-            while True:
-                for message in _messages_of(await subscription.arrivals()):
-                    yield message
 
     def _used(self, tenant: str, name: str) -> _Session:
         session = self._sessions.get(name)
@@ -198,61 +180,3 @@ class PolledSubscription:
     async def _release(self, request: wire.FollowRequest) -> None:
         with suppress(LokiError):  # the ingester ends an unused session by itself
             await self._peer.fetch("Follow", request)
-
-
-class StreamedSubscription:
-    """A `Subscription` to release 0.3.0.
-
-    Args:
-        start: begins the call for one selector.
-    """
-
-    def __init__(
-        self, instance_id: str, start: Callable[[Followed], Any], labels: LabelCache
-    ) -> None:
-        self._instance_id, self._start, self._labels = instance_id, start, labels
-        self._selectors: Sequence[Followed] = ()
-        self._readers: dict[Followed, asyncio.Task[None]] = {}
-        self._messages = asyncio.Queue[bytes | LokiError](STREAMED_MESSAGES_MAX)
-
-    def follow(self, selectors: Sequence[Followed]) -> None:
-        self._selectors = selectors
-
-    async def begun(self) -> None:
-        for selector in self._readers.keys() - {*self._selectors}:
-            self._readers.pop(selector).cancel()
-        for selector in self._selectors:
-            if selector not in self._readers:
-                is_begun = asyncio.get_running_loop().create_future()
-                reading = self._read_all(selector, is_begun)
-                self._readers[selector] = asyncio.create_task(reading)
-                await is_begun
-
-    async def arrivals(self, known: Keys = NO_KEYS) -> Arrivals:  # noqa: ARG002
-        messages = [await self._messages.get()]
-        messages += (self._messages.get_nowait() for _ in range(self._messages.qsize()))
-        if errors := [each for each in messages if isinstance(each, LokiError)]:
-            raise errors[0]
-        with failures_of(self._instance_id):
-            return _arrivals_in(cast("list[bytes]", messages), self._labels)
-
-    def close(self) -> None:
-        for reader in self._readers.values():
-            reader.cancel()
-
-    async def _read_all(
-        self, selector: Followed, begun: "asyncio.Future[None]"
-    ) -> None:
-        try:
-            with failures_of(self._instance_id), ExitStack() as stack:
-                stack.callback((call := self._start(selector)).cancel)
-                while (message := await call.read()) is not grpc.aio.EOF:
-                    if begun.done():
-                        await self._messages.put(message)
-                    else:  # the first message is empty
-                        begun.set_result(None)
-                raise InstanceLost(self._instance_id, "the tail ended")
-        except LokiError as error:
-            if not begun.done():
-                begun.set_exception(error)
-            await self._messages.put(error)

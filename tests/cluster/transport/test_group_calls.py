@@ -40,10 +40,9 @@ def push_each(client, *tenants, text="line"):
     return asyncio.gather(*pushes, return_exceptions=True)
 
 
-@pytest.mark.parametrize("version", [5, 6])
-async def test_each_tenant_of_a_group_has_its_own_outcome(version):
+async def test_each_tenant_of_a_group_has_its_own_outcome():
     ingester, tenants = Picky(), ("a", "limited", "b")
-    async with served(ingester, reads={"calls": version}) as (client, _):
+    async with served(ingester) as (client, _):
         result = await client.push(group_of_all(**{t: line_of(t) for t in tenants}))
 
     assert len(ingester.groups) == 1
@@ -52,11 +51,10 @@ async def test_each_tenant_of_a_group_has_its_own_outcome(version):
     assert [ingester.held(t) for t in "ab"] == [[('{app="a"}', 1, t)] for t in "ab"]
 
 
-@pytest.mark.parametrize("version", [5, 6])
 @pytest.mark.parametrize("kind", PushKind)
-async def test_kind_of_a_push_reaches_the_ingester(version, kind):
+async def test_kind_of_a_push_reaches_the_ingester(kind):
     ingester = Picky()
-    async with served(ingester, reads={"calls": version}) as (client, _):
+    async with served(ingester) as (client, _):
         result = await client.push(group_of("limited", line_of(), kind))
 
     assert (ingester.groups[0].kind, result.rejected[0].status) == (kind, 429)

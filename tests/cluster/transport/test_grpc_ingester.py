@@ -23,7 +23,7 @@ from fakes.wires import Wire
 
 from loki_py.base.runtime.clock import ManualClock, SystemClock
 from loki_py.base.runtime.tasks import end_task
-from loki_py.cluster.protocols import POLLS_VERSION, InstanceLost, PushResult
+from loki_py.cluster.protocols import InstanceLost, PushResult
 from loki_py.cluster.replicas.partials import counts_of
 from loki_py.cluster.transport import grpc_names as names
 from loki_py.cluster.transport import pool as pool_module
@@ -413,7 +413,6 @@ async def test_health_check_reports_serving():
         await channel.close()
 
 
-RELEASES = pytest.mark.parametrize("version", [POLLS_VERSION - 1, POLLS_VERSION])
 ONLY_A = (Matcher("app", MatchType.EQUAL, "a"),)
 
 
@@ -423,11 +422,10 @@ async def until_closed(tail):
             await asyncio.sleep(0.001)
 
 
-@RELEASES
-async def test_tail_gets_entries_and_drops_until_it_is_closed(version):
+async def test_tail_gets_entries_and_drops_until_it_is_closed():
     ingester = FakeIngester()
     one, two = batch_of([(A, 1, "one")]), batch_of([(B, 2, "two"), (A, 3, "three")])
-    async with served(ingester, reads={"calls": version}) as (client, _):
+    async with served(ingester) as (client, _):
         tail, found = following(client, EVERY_APP), []
         await tail.begun()
         [remote] = ingester.tails
@@ -447,10 +445,9 @@ async def test_tail_gets_entries_and_drops_until_it_is_closed(version):
     assert rows_of(found[-1].dropped[0]) == rows_of(one)
 
 
-@RELEASES
-async def test_selectors_of_a_tail_can_change(version):
+async def test_selectors_of_a_tail_can_change():
     ingester = FakeIngester()
-    async with served(ingester, reads={"calls": version}) as (client, _):
+    async with served(ingester) as (client, _):
         tail = following(client, EVERY_APP)
         await tail.begun()
         tail.follow([EVERY_APP, ONLY_A])
@@ -494,9 +491,8 @@ async def test_subscription_belongs_to_its_tenant():
             await tail.arrivals()
 
 
-@RELEASES
-async def test_tail_of_a_stopped_instance_raises_instance_lost(version):
-    async with served(FakeIngester(), reads={"calls": version}) as (client, server):
+async def test_tail_of_a_stopped_instance_raises_instance_lost():
+    async with served(FakeIngester()) as (client, server):
         tail = following(client, EVERY_APP)
         await tail.begun()
         await server._server.stop(0)
@@ -505,14 +501,13 @@ async def test_tail_of_a_stopped_instance_raises_instance_lost(version):
         tail.close()
 
 
-@RELEASES
 @pytest.mark.parametrize(
     ("name", "found"), [(None, ["app", "env"]), ("app", ["a", "b"])]
 )
-async def test_labels_are_listed(version, name, found):
+async def test_labels_are_listed(name, found):
     ingester = FakeIngester()
     await ingester.push(group_of("t", batch_of([(A, 1, ""), (B, 2, "")])))
-    async with served(ingester, reads={"calls": version}) as (client, _):
+    async with served(ingester) as (client, _):
         listed = await client.labels("t", EVERY_APP, name=name, start_ns=0, end_ns=9)
 
     assert sorted(listed.value) == found
