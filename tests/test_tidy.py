@@ -32,7 +32,7 @@ LAYERS = {
         ["cli"],
         ["__main__"],
     ],
-    "base": [["encoding", "kernels"], ["system"], ["runtime"]],
+    "base": [["time_units"], ["encoding", "kernels"], ["system"], ["runtime"]],
     "chunks": [["sorting", "tables"], ["block", "pack"], ["inspect"]],
     "cluster": [
         ["protocols", "peer_fragments"],

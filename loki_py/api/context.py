@@ -22,8 +22,8 @@ from loki_py.base.runtime.lifecycle import Lifecycle
 from loki_py.base.runtime.logs import LogLevel
 from loki_py.base.runtime.metrics import RequestMetrics
 from loki_py.base.runtime.scheduler import Quotas
+from loki_py.base.time_units import NS_PER_S
 from loki_py.config.schema import Config
-from loki_py.config.units import NS_PER_S
 from loki_py.distributor.refusal_log import RefusalLog
 from loki_py.distributor.sender import Origin
 from loki_py.errors import AccessDenied, NotReady, RequestRejected

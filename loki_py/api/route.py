@@ -37,6 +37,7 @@ from loki_py.api.http.sockets import is_socket
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.scheduler import Job
 from loki_py.base.runtime.tracebacks import drop_tracebacks
+from loki_py.base.time_units import NS_PER_MS
 from loki_py.errors import (
     ClientGone,
     IngestersAbsent,
@@ -62,7 +63,6 @@ REFUSALS: dict[int | str, dict[str, Any]] = {
 }
 """The error responses that the OpenAPI document lists for every route."""
 
-NS_PER_MS = 1_000_000
 _REQUEST = "loki_py.request"
 _PATH_TO_NAME = str.maketrans({"/": "_", "-": "_", ".": "_", "{": "", "}": ""})
 

@@ -28,7 +28,7 @@ from loki_py.api.http.requests import LokiRequest
 from loki_py.api.http.responses import EncodedResponse, json_response
 from loki_py.api.route import LokiRoute
 from loki_py.base.runtime.logs import logger_of
-from loki_py.config.units import NS_PER_S
+from loki_py.base.time_units import NS_PER_S
 from loki_py.errors import AccessDenied, RequestRejected, ValidationFailed
 from loki_py.storage.inventory import tenants_in
 

@@ -22,6 +22,7 @@ from loki_py.app.rings import ProcessRings, rings_of
 from loki_py.app.routing import Routing, load_exchange_of, routing_of
 from loki_py.app.stateful_set import is_scaled_away
 from loki_py.base.runtime.lifecycle import Hooks, ReadinessCheck, Service
+from loki_py.base.time_units import NS_PER_S
 from loki_py.cluster.claims.cleaner import ClaimWithdrawal
 from loki_py.cluster.claims.reader import ClaimReader
 from loki_py.cluster.loads.exchange import LoadExchange
@@ -32,7 +33,6 @@ from loki_py.cluster.replicas.source import ReplicatedSource
 from loki_py.cluster.transport.grpc_client import CallerIdentity
 from loki_py.cluster.transport.network import Network
 from loki_py.cluster.transport.pool import IngesterPool
-from loki_py.config.units import NS_PER_S
 from loki_py.distributor.replicated import ReplicatedSink
 from loki_py.ingester.repair import Repairer
 from loki_py.querier.exec.shards import QueryShards

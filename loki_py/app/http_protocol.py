@@ -16,7 +16,7 @@ from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 
 from loki_py.base.runtime.logs import Throttle, logger_of
 from loki_py.base.system.listening import unmapped
-from loki_py.config.units import NS_PER_S
+from loki_py.base.time_units import NS_PER_S
 
 HEADERS_BYTES_MAX = 64 << 10
 """The maximum total size of a request's headers, trailers or chunk extensions."""

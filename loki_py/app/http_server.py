@@ -21,9 +21,9 @@ from loki_py.app.websockets import (
 from loki_py.base.runtime.lifecycle import Lifecycle
 from loki_py.base.runtime.tasks import end_task
 from loki_py.base.system.listening import bound_socket
+from loki_py.base.time_units import NS_PER_S
 from loki_py.config.certificates import ServerCertificates
 from loki_py.config.schema import Config
-from loki_py.config.units import NS_PER_S
 
 BACKLOG = 2_048
 SIGNAL_CHECK_S = 0.1

@@ -7,15 +7,16 @@ from collections.abc import Collection
 from pathlib import Path
 
 from loki_py.app.machine import is_local_folder
+from loki_py.base.time_units import MINUTE_NS, NS_PER_S
 from loki_py.cluster.transport.grpc_names import host_port
 from loki_py.config.schema import Config
 from loki_py.errors import ConfigInvalid
 from loki_py.querier.sources.index import INDEX_REFRESH_NS
 
-INDEX_MARGIN_NS = 5_000_000_000
+INDEX_MARGIN_NS = 5 * NS_PER_S
 """A safety margin on the time that queriers need to see a flush."""
 
-DIRECTORY_CACHE_NS = 60_000_000_000
+DIRECTORY_CACHE_NS = MINUTE_NS
 """How long a new file in a shared directory may be invisible to other machines. This is
 the default lifetime of the NFS directory cache (the mount option `acdirmax`)."""
 

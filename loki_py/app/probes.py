@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.tasks import TaskService
-from loki_py.config.units import NS_PER_S
+from loki_py.base.time_units import NS_PER_S
 from loki_py.errors import LokiError
 
 PERIOD_S = 15.0

@@ -4,9 +4,10 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from loki_py.base.runtime.logs import logger_of
+from loki_py.base.time_units import DAY_NS
 from loki_py.config.limits import RETENTION_LIMITS, Limits
 from loki_py.config.schema import Config
-from loki_py.config.units import DAY_NS, print_bytes, print_duration
+from loki_py.config.units import print_bytes, print_duration
 
 TENANTS_MAX = 20
 """The maximum number of tenants whose retention is logged individually."""

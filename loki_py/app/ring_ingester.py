@@ -9,10 +9,10 @@ from loki_py.app.member_settings import disk_folders_of, index_lag_ns
 from loki_py.app.membership import IngesterMembership
 from loki_py.app.rings import ProcessRings
 from loki_py.app.routing import Routing
+from loki_py.base.time_units import NS_PER_S
 from loki_py.cluster.claims.cleaner import ClaimSweeper
 from loki_py.cluster.proofs.store import StoreProof
 from loki_py.cluster.protocols import EntrySink
-from loki_py.config.units import NS_PER_S
 from loki_py.ingester.admission import OwnershipOf
 from loki_py.ingester.claim_keeper import ClaimKeeper
 from loki_py.ingester.disk_id import DiskId

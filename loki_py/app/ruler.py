@@ -9,7 +9,7 @@ from loki_py.app.base import Base, Component
 from loki_py.app.notifications import notifications_of
 from loki_py.app.querier import ReadPath
 from loki_py.base.runtime.lru import Lru
-from loki_py.config.units import NS_PER_S
+from loki_py.base.time_units import NS_PER_S
 from loki_py.model.results import Data, Streams
 from loki_py.querier.requests import InstantRequest, RangeRequest
 from loki_py.querier.service import Querier

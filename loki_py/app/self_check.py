@@ -16,8 +16,9 @@ from loki_py.app.probes import Probe
 from loki_py.app.worker_settings import automatic_count
 from loki_py.base.runtime.lifecycle import ReadinessCheck
 from loki_py.base.runtime.tasks import in_own_thread
+from loki_py.base.time_units import HOUR_NS, MINUTE_NS, NS_PER_S
 from loki_py.compaction.service import Compactor
-from loki_py.config.units import HOUR_NS, MINUTE_NS, NS_PER_S, print_duration
+from loki_py.config.units import print_duration
 from loki_py.errors import ObjectNotFound, Unavailable
 from loki_py.ingester.service import Ingester
 from loki_py.model.problems import Kind

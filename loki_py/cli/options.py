@@ -17,8 +17,9 @@ from typing import Annotated, Any, get_args
 
 import typer
 
+from loki_py.base.time_units import NS_PER_S
 from loki_py.cli.times import parse_timestamp
-from loki_py.config.units import NS_PER_S, parse_duration_ns
+from loki_py.config.units import parse_duration_ns
 from loki_py.config.zones import parse_zone
 
 

@@ -3,7 +3,8 @@
 import re
 from datetime import UTC, datetime, tzinfo
 
-from loki_py.config.units import NS_PER_S, unix_ns_of
+from loki_py.base.time_units import NS_PER_MS, NS_PER_S
+from loki_py.config.units import unix_ns_of
 
 _RFC3339 = re.compile(
     r"(\d{4}-\d\d-\d\d)"
@@ -11,7 +12,7 @@ _RFC3339 = re.compile(
     r"(Z|[+-]\d\d:?\d\d)?)?",
     re.ASCII,
 )
-_EPOCH_UNITS_NS = {10: NS_PER_S, 13: 1_000_000, 16: 1_000, 19: 1}
+_EPOCH_UNITS_NS = {10: NS_PER_S, 13: NS_PER_MS, 16: 1_000, 19: 1}
 
 
 def parse_timestamp(text: str, *, zone: tzinfo | None = UTC) -> int:
@@ -42,7 +43,7 @@ def print_clock(time_ns: int, zone: tzinfo | None) -> str:
     """Format the time of day, with milliseconds, in `zone` (None: local time)."""
     seconds, fraction_ns = divmod(time_ns, NS_PER_S)
     when = datetime.fromtimestamp(seconds, UTC).astimezone(zone)
-    return f"{when:%H:%M:%S}.{fraction_ns // 1_000_000:03}"
+    return f"{when:%H:%M:%S}.{fraction_ns // NS_PER_MS:03}"
 
 
 def print_timestamp(time_ns: int, zone: tzinfo | None, *, digits: bool = False) -> str:

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from datetime import date
 
 from loki_py.base.encoding.ulid import created_ns_of
-from loki_py.config.units import DAY_NS
+from loki_py.base.time_units import DAY_NS
 from loki_py.deletion.due import Due
 from loki_py.index.files import REPAIR_WRITER, IndexFile, MergeRecord, PackRef
 from loki_py.model.object_keys import day_of, parts_of_key

@@ -19,12 +19,13 @@ from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.base.encoding.ulid import ULID_PATTERN, created_ns_of
 from loki_py.base.runtime.clock import new_ulid
 from loki_py.base.runtime.logs import logger_of
+from loki_py.base.time_units import DAY_NS, HOUR_NS
 from loki_py.compaction.retention_rules import (
     ActiveRetentionRules,
     InstallationRules,
     RetentionRules,
 )
-from loki_py.config.units import DAY_NS, HOUR_NS, print_time
+from loki_py.config.units import print_time
 from loki_py.errors import ObjectNotFound, Unavailable
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.inventory import tenants_in

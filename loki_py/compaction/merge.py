@@ -13,13 +13,13 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
+from loki_py.base.time_units import MINUTE_NS
 from loki_py.chunks.pack.order import pack_order_of
 from loki_py.chunks.sorting import sort_and_deduplicate
 from loki_py.model.batch import EntryBatch, Rows, StreamIndex, Timestamps
 from loki_py.model.labels import LabelSet
 from loki_py.model.runs import run_starts
 
-MINUTE_NS = 60_000_000_000
 SLICES_NS = tuple(60 * MINUTE_NS * hours for hours in (1, 2, 3, 4, 6, 8, 12, 24))
 """The possible lengths of a time slice; each divides a day evenly."""
 

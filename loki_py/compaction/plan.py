@@ -14,8 +14,8 @@ from itertools import compress, pairwise
 import numpy as np
 import polars as pl
 
+from loki_py.base.time_units import DAY_NS
 from loki_py.compaction.catalog import day_number_of
-from loki_py.config.units import DAY_NS
 from loki_py.index.files import IndexFile, PackEntry, PackRef
 from loki_py.index.series import SeriesSubset, SeriesTable
 from loki_py.model.chunk_refs import CHUNK_COLUMNS

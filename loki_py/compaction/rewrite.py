@@ -16,6 +16,7 @@ import numpy as np
 import polars as pl
 import pyarrow as pa
 
+from loki_py.base.time_units import DAY_NS
 from loki_py.chunks.pack.byte_ranges import SparseFile
 from loki_py.chunks.pack.column_choice import names_by_priority
 from loki_py.chunks.pack.columns import PackColumns
@@ -27,7 +28,6 @@ from loki_py.compaction.external_sort import RUN_BYTES, ExternalSort
 from loki_py.compaction.merge import PASS_BYTES, InputChunks, MergeOrder, Pass
 from loki_py.compaction.output import SpanPacks, Upload
 from loki_py.compaction.plan import Merge, StoredPack
-from loki_py.config.units import DAY_NS
 from loki_py.errors import CorruptData, ObjectNotFound, TruncatedData
 from loki_py.index.files import PackEntry
 from loki_py.logql.stages.promoted import parse_lines

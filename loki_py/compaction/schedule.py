@@ -17,9 +17,9 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from itertools import accumulate, combinations
 from typing import NamedTuple
 
+from loki_py.base.time_units import DAY_NS
 from loki_py.compaction import windows
 from loki_py.compaction.catalog import FileSummary, day_number_of, pack_keys_of
-from loki_py.config.units import DAY_NS
 
 FILES_AT_ONCE_MAX = 100
 """Maximum index files in one merge; more files are merged in several steps."""

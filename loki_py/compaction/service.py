@@ -20,6 +20,7 @@ from typing import Any, Protocol, TypeVar
 
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import end_task, supervise
+from loki_py.base.time_units import DAY_NS, MINUTE_NS, NS_PER_S
 from loki_py.compaction.catalog import folder_of
 from loki_py.compaction.disk_share import DiskShare
 from loki_py.compaction.installations import RENEWAL_NS
@@ -34,7 +35,6 @@ from loki_py.compaction.tenant import (
     TenantLost,
 )
 from loki_py.compaction.workspace import Overtaken
-from loki_py.config.units import DAY_NS, MINUTE_NS
 from loki_py.errors import LokiError, NotReady
 from loki_py.storage.inventory import tenants_in
 
@@ -204,14 +204,14 @@ class Compactor:
         while self.interval_ns:
             has_backlog = any(own.has_backlog for own in self._tenants.values())
             is_hurried = has_backlog and not self.progress.failure
-            await asyncio.sleep(0 if is_hurried else self.interval_ns / 1e9)
+            await asyncio.sleep(0 if is_hurried else self.interval_ns / NS_PER_S)
             if failure := await self._logged(self.run_scheduled()):
                 self.progress.failure = failure
 
     async def _renew(self) -> None:
         """Renew our installation record regularly, even if rounds are rare."""
         while not 0 < self.interval_ns <= RENEWAL_NS:
-            await asyncio.sleep(RENEWAL_NS / 1e9)
+            await asyncio.sleep(RENEWAL_NS / NS_PER_S)
             await self._logged(self._run_exclusively(self._update_installations))
 
     async def _logged(self, work: Coroutine[Any, Any, object]) -> str:
@@ -318,7 +318,7 @@ class Compactor:
         progress.done, progress.failure = done or progress.done, next(failures, "")
         progress.finished_ns = clock.monotonic_ns()
         self.metrics.set_aside.set(len(self.set_aside()))
-        self.metrics.last_success.set(clock.now_ns() / 1e9)
+        self.metrics.last_success.set(clock.now_ns() / NS_PER_S)
 
     def _empty_scratch(self) -> None:
         """Remove the files of interrupted merges, which may contain deleted lines."""

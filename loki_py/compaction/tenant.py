@@ -16,6 +16,7 @@ from typing import ParamSpec, Protocol, TypeVar
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.lanes import Lanes, is_small
+from loki_py.base.time_units import DAY_NS, HOUR_NS, MINUTE_NS, NS_PER_S
 from loki_py.cluster.protocols import LocalCopies
 from loki_py.compaction.catalog import (
     Catalog,
@@ -36,7 +37,6 @@ from loki_py.compaction.rewrite import PackDamaged
 from loki_py.compaction.schedule import Files, Group, groups_of
 from loki_py.compaction.size_limits import Cutoff, days_over
 from loki_py.compaction.workspace import AtStep, Overtaken
-from loki_py.config.units import DAY_NS, HOUR_NS, MINUTE_NS
 from loki_py.deletion.due import Due
 from loki_py.deletion.requests import DeleteRequest
 from loki_py.errors import CorruptData, NotReady, ObjectNotFound
@@ -468,7 +468,9 @@ class TenantCompactor:
             if own := file.due_of(job.due):
                 self._tried[file.key] = own, True
         tools.on_changed(self.tenant)
-        report.merged(job.day, outcome, (tools.clock.monotonic_ns() - started_ns) / 1e9)
+        report.merged(
+            job.day, outcome, (tools.clock.monotonic_ns() - started_ns) / NS_PER_S
+        )
         return outcome.record.packs
 
     def _drop_days(self, cutoff: Cutoff, report: Report) -> Iterator[None]:

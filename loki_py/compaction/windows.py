@@ -6,8 +6,8 @@ as the day grows, and a restarted compactor finds the same ones. Pure.
 
 from collections.abc import Iterator, Sequence
 
+from loki_py.base.time_units import DAY_NS
 from loki_py.compaction.catalog import FileSummary, day_number_of
-from loki_py.config.units import DAY_NS
 
 JOB_BYTES = 128 << 20
 """The most that a window weighs, and that a merge reads besides its heaviest file. See

@@ -4,6 +4,7 @@ from typing import Self
 
 from pydantic import Field, SecretStr, ValidationInfo, field_validator, model_validator
 
+from loki_py.base.time_units import HOUR_NS, NS_PER_MS, NS_PER_S
 from loki_py.config.sections import (
     DurationNs,
     NonNegativeInt,
@@ -11,8 +12,7 @@ from loki_py.config.sections import (
     Section,
     SizeBytes,
 )
-from loki_py.config.storage_schema import MS_NS
-from loki_py.config.units import HOUR_NS, MIB, NS_PER_S
+from loki_py.config.units import MIB
 
 REDIS_PORT = 6379
 
@@ -48,7 +48,7 @@ class MemcachedConfig(_CacheSection):
     host: str = ""
     service: str = "memcached"
     addresses: str = ""
-    call_ns_max: DurationNs = Field(100 * MS_NS, alias="timeout")
+    call_ns_max: DurationNs = Field(100 * NS_PER_MS, alias="timeout")
     connections_max: NonNegativeInt = Field(16, alias="max_idle_conns")
     resolve_ns: DurationNs = Field(60 * NS_PER_S, alias="update_interval")
     value_bytes_max: SizeBytes = Field(1 * MIB, alias="max_item_size")
@@ -83,7 +83,7 @@ class RedisConfig(_CacheSection):
 
     endpoint: str = ""
     master_name: str = ""
-    call_ns_max: DurationNs = Field(500 * MS_NS, alias="timeout")
+    call_ns_max: DurationNs = Field(500 * NS_PER_MS, alias="timeout")
     expiration_ns: DurationNs = Field(HOUR_NS, alias="expiration")
     db: NonNegativeInt = 0
     pool_size: NonNegativeInt = 16

@@ -15,12 +15,11 @@ from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.reloading import Contents, read_settled, settling_s
 from loki_py.base.system.authorities import authorities_with
 from loki_py.base.system.shared_memory import SharedMemory
+from loki_py.base.time_units import DAY_S, NS_PER_S
 from loki_py.config.grpc_schema import GrpcClientConfig, ServerTlsConfig
 from loki_py.config.ring_schema import EtcdConfig
-from loki_py.config.units import NS_PER_S
 from loki_py.errors import ConfigInvalid
 
-DAY_S = 86_400
 WARN_BEFORE_S = 14 * DAY_S
 """How long before a certificate's expiry the daily warnings begin."""
 

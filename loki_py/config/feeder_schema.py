@@ -9,9 +9,9 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 import re2
 from pydantic import AfterValidator, Field, SecretStr, model_validator
 
+from loki_py.base.time_units import HOUR_NS, MINUTE_NS, NS_PER_S
 from loki_py.config.sections import DurationNs, NonNegativeInt, Secret, Section
 from loki_py.config.storage_schema import AzureAccount, GcsAccount, S3Config
-from loki_py.config.units import HOUR_NS, MINUTE_NS, NS_PER_S
 from loki_py.errors import TenantInvalid
 from loki_py.model.tenants import check_tenant
 

@@ -4,8 +4,9 @@ from typing import ClassVar, Literal, Self
 
 from pydantic import Field, model_validator
 
+from loki_py.base.time_units import NS_PER_S
 from loki_py.config.sections import PositiveNs, Section, SizeBytes, ZeroMeans
-from loki_py.config.units import MIB, NS_PER_S
+from loki_py.config.units import MIB
 
 
 class ServerTlsConfig(Section):

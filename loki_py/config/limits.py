@@ -23,6 +23,7 @@ from pydantic import (
     ValidationError,
 )
 
+from loki_py.base.time_units import DAY_NS, HOUR_NS, MINUTE_NS
 from loki_py.config.key_paths import without_nulls
 from loki_py.config.loki_files import instead_of, is_loki_key
 from loki_py.config.loki_refusals import check_refused
@@ -43,10 +44,7 @@ from loki_py.config.sections import (
     ZeroMeans,
 )
 from loki_py.config.units import (
-    DAY_NS,
-    HOUR_NS,
     MIB,
-    MINUTE_NS,
     parse_duration_ns,
     parse_time_ns,
     print_duration,

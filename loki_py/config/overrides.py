@@ -19,6 +19,7 @@ from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.metrics import Metrics
 from loki_py.base.runtime.reloading import Contents, failure_text, read_settled
 from loki_py.base.runtime.tasks import TaskService, in_own_thread
+from loki_py.base.time_units import NS_PER_S
 from loki_py.config.limits import Limits
 from loki_py.config.runtime_files import errors_at, parse_runtime_files
 from loki_py.config.units import MIB, print_bytes
@@ -58,7 +59,7 @@ class FileOverrides(TaskService):
     ) -> None:
         self.defaults = defaults
         self._paths = tuple(paths)
-        self._period_s = period_ns / 1e9
+        self._period_s = period_ns / NS_PER_S
         self._check = check
         self.contents: Contents = ()
         self.tenants: Mapping[str, Limits] = {}

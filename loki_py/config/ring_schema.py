@@ -4,8 +4,8 @@ from typing import Annotated, ClassVar, Literal, Self
 
 from pydantic import AfterValidator, Field, SecretStr, model_validator
 
+from loki_py.base.time_units import NS_PER_S
 from loki_py.config.sections import DurationNs, PositiveNs, Secret, Section, ZeroMeans
-from loki_py.config.units import NS_PER_S
 
 
 class EtcdConfig(Section):

@@ -6,6 +6,7 @@ from typing import Annotated, ClassVar, Literal, Self, TypeVar
 
 from pydantic import AfterValidator, BeforeValidator, Field, SecretStr, model_validator
 
+from loki_py.base.time_units import HOUR_NS, MINUTE_NS, NS_PER_MS, NS_PER_S
 from loki_py.config.sections import (
     Count,
     DurationNs,
@@ -16,11 +17,9 @@ from loki_py.config.sections import (
     ZeroMeans,
 )
 from loki_py.config.security_schema import ANY_TENANT
-from loki_py.config.units import HOUR_NS, MINUTE_NS, NS_PER_S
 
 SectionT = TypeVar("SectionT", bound=Section)
 
-_MS_NS = 1_000_000
 _URL = r"https?://([^\s/]*@)?([\w.-]+|\[[0-9a-fA-F:.]+\])(:\d{1,5})?([/?]\S*)?"
 
 RelabelAction = Literal[
@@ -203,7 +202,7 @@ class RemoteWriteQueueConfig(PrometheusSection):
 
     samples_max: Count = Field(2_000, alias="max_samples_per_send")
     wait_ns_max: DurationNs = Field(5 * NS_PER_S, alias="batch_send_deadline")
-    pause_ns_min: PositiveNs = Field(30 * _MS_NS, alias="min_backoff")
+    pause_ns_min: PositiveNs = Field(30 * NS_PER_MS, alias="min_backoff")
     pause_ns_max: PositiveNs = Field(5 * NS_PER_S, alias="max_backoff")
     retry_on_http_429: bool = True
 

@@ -18,6 +18,7 @@ from pydantic import (
     model_validator,
 )
 
+from loki_py.base.time_units import DAY_NS, HOUR_NS, MINUTE_NS, NS_PER_MS, NS_PER_S
 from loki_py.config.cache_schema import ChunkStoreConfig
 from loki_py.config.feeder_schema import FeederConfig
 from loki_py.config.grpc_schema import IngesterClientConfig, ServerTlsConfig
@@ -40,7 +41,7 @@ from loki_py.config.sections import (
 from loki_py.config.security_schema import LbacConfig, SecurityConfig
 from loki_py.config.storage_schema import StorageConfig
 from loki_py.config.syslog_schema import SyslogConfig
-from loki_py.config.units import DAY_NS, HOUR_NS, MIB, MINUTE_NS, NS_PER_S
+from loki_py.config.units import MIB
 from loki_py.errors import TenantInvalid
 from loki_py.model.tenants import check_tenant
 
@@ -177,7 +178,7 @@ class CommonConfig(Section):
     storage: StorageConfig = StorageConfig.model_construct()
 
 
-GROUP_WAIT_NS_MAX = 200_000_000
+GROUP_WAIT_NS_MAX = 200 * NS_PER_MS
 
 
 class DistributorConfig(Section):
@@ -236,7 +237,7 @@ class WalConfig(Section):
 
     directory: str = Field("", alias="dir")
     sync: Literal["always", "interval", "never"] = "always"
-    sync_interval_ns: DurationNs = Field(100_000_000, alias="sync_interval")
+    sync_interval_ns: DurationNs = Field(100 * NS_PER_MS, alias="sync_interval")
 
 
 class StatefulSetConfig(Section):

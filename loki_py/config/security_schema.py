@@ -16,6 +16,7 @@ from pydantic import (
     model_validator,
 )
 
+from loki_py.base.time_units import HOUR_NS, MINUTE_NS, NS_PER_S
 from loki_py.config.redaction import kind_of
 from loki_py.config.sections import (
     HIDDEN,
@@ -25,7 +26,6 @@ from loki_py.config.sections import (
     Section,
     StringList,
 )
-from loki_py.config.units import HOUR_NS, MINUTE_NS, NS_PER_S
 from loki_py.config.validation_errors import error_messages
 from loki_py.config.yaml_text import parse_yaml
 from loki_py.errors import ConfigInvalid

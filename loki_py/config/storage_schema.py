@@ -7,6 +7,7 @@ from typing import Annotated, ClassVar, Literal, Self
 
 from pydantic import AfterValidator, Field, SecretStr, model_validator
 
+from loki_py.base.time_units import NS_PER_MS, NS_PER_S
 from loki_py.config.azure import (
     CLOUDS,
     AzureCloud,
@@ -20,9 +21,7 @@ from loki_py.config.sections import (
     Secret,
     Section,
 )
-from loki_py.config.units import NS_PER_S
 
-MS_NS = 1_000_000
 PREFIX_BYTES_MAX = 255
 _NOT_IN_PREFIXES = re.compile(r"\\|//|(^|/)\.")
 
@@ -74,7 +73,7 @@ class S3HttpConfig(Section):
 class BackoffConfig(Section):
     """Retries of requests to a bucket, as in `common.storage.s3.backoff_config`."""
 
-    min_ns: DurationNs = Field(100 * MS_NS, alias="min_period")
+    min_ns: DurationNs = Field(100 * NS_PER_MS, alias="min_period")
     max_ns: DurationNs = Field(3 * NS_PER_S, alias="max_period")
     retries_max: int = Field(5, alias="max_retries", ge=0)
 
@@ -173,7 +172,7 @@ class AzureAccount(Section):
     tenant_id: str = ""
     silence_ns_max: PositiveNs = Field(30 * NS_PER_S, alias="request_timeout")
     retries_max: int = Field(5, alias="max_retries", ge=0)
-    pause_ns_min: DurationNs = Field(100 * MS_NS, alias="min_retry_delay")
+    pause_ns_min: DurationNs = Field(100 * NS_PER_MS, alias="min_retry_delay")
     pause_ns_max: DurationNs = Field(3 * NS_PER_S, alias="max_retry_delay")
 
     @property

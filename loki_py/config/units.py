@@ -9,19 +9,23 @@ import re
 from contextlib import suppress
 from datetime import UTC, date, datetime
 
+from loki_py.base.time_units import (
+    DAY_NS,
+    DAY_S,
+    HOUR_NS,
+    MINUTE_NS,
+    NS_PER_MS,
+    NS_PER_S,
+)
 from loki_py.config.redaction import WrongValue
 
-NS_PER_S = 1_000_000_000
-MINUTE_NS = 60 * NS_PER_S
-HOUR_NS = 60 * MINUTE_NS
-DAY_NS = 24 * HOUR_NS
 MIB = 1 << 20
 
 _DURATION_NS = {
     "ns": 1,
     "us": 1_000,
     "µs": 1_000,
-    "ms": 1_000_000,
+    "ms": NS_PER_MS,
     "s": NS_PER_S,
     "m": MINUTE_NS,
     "h": HOUR_NS,
@@ -112,7 +116,7 @@ def parse_time_ns(value: object) -> int:
 def unix_ns_of(when: datetime) -> int:
     """Return unix nanoseconds of a time with a zone."""
     since = when - datetime(1970, 1, 1, tzinfo=UTC)
-    whole_s = since.days * 86_400 + since.seconds
+    whole_s = since.days * DAY_S + since.seconds
     return whole_s * NS_PER_S + since.microseconds * 1_000
 
 

@@ -10,13 +10,14 @@ from functools import lru_cache
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.lru import Lru
+from loki_py.base.time_units import NS_PER_S
 from loki_py.config.limits import Overrides
 from loki_py.deletion.requests import tombstone_of
 from loki_py.deletion.retention import retention_of
 from loki_py.deletion.store import DeleteStore
 from loki_py.model.tombstones import FOR_EVER, NO_TOMBSTONES, Tombstone, Tombstones
 
-REFRESH_NS = 30_000_000_000
+REFRESH_NS = 30 * NS_PER_S
 """How long a tenant's cached requests stay valid. A new request takes this long to have
 an effect only if another process created it and the change notification was lost."""
 

@@ -4,9 +4,9 @@ from dataclasses import dataclass, replace
 from typing import Self
 
 from loki_py.base.encoding.ulid import created_ns_of
+from loki_py.base.time_units import DAY_NS
 from loki_py.config.limits import Limits
 from loki_py.config.schema import Config
-from loki_py.config.units import DAY_NS
 from loki_py.deletion.due import REMOVES
 from loki_py.deletion.horizons import Horizon, horizons_of
 from loki_py.deletion.requests import RequestState, tombstone_of

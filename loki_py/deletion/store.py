@@ -16,6 +16,7 @@ from collections.abc import Collection, Mapping, Sequence
 
 from loki_py.base.encoding.ulid import created_ns_of
 from loki_py.base.runtime.clock import new_ulid
+from loki_py.base.time_units import NS_PER_S
 from loki_py.deletion.requests import (
     DeleteRequest,
     ListedRequest,
@@ -38,7 +39,7 @@ REQUESTS_MAX = 10_000
 """Limit on a tenant's requests that are not cancelled, as every query checks them."""
 
 _ID_BYTES = 4
-_ORDER_NS = 1_000_000_000
+_ORDER_NS = NS_PER_S
 _NAME = re.compile(r"[0-9A-Z]{26}-[0-9a-f]{8}\.(request|cancelled|processed|erased)")
 
 

@@ -14,9 +14,9 @@ from functools import lru_cache
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.metrics import TENANTS_MAX
 from loki_py.base.runtime.scheduler import FairSemaphore, FairThreadPool
+from loki_py.base.time_units import NS_PER_S
 from loki_py.cluster.protocols import EntrySink
 from loki_py.config.limits import Limits, Overrides
-from loki_py.config.units import NS_PER_S
 from loki_py.deletion.active import ActiveTombstones
 from loki_py.distributor.hidden import hidden_counts
 from loki_py.distributor.metrics import DistributorMetrics

@@ -9,8 +9,8 @@ from collections.abc import Callable
 
 import numpy as np
 
+from loki_py.base.time_units import NS_PER_S
 from loki_py.config.limits import Overrides
-from loki_py.config.units import NS_PER_S
 from loki_py.model.group_batch import GroupBatch
 from loki_py.ring.lookup import Tokens
 

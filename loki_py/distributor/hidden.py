@@ -18,8 +18,8 @@ from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.lru import Lru
 from loki_py.base.runtime.metrics import TENANTS_MAX
 from loki_py.base.runtime.tasks import TaskService, in_own_thread, isolated
+from loki_py.base.time_units import MINUTE_NS, NS_PER_S
 from loki_py.cluster.protocols import PushResult
-from loki_py.config.units import MINUTE_NS, NS_PER_S
 from loki_py.deletion.active import ActiveTombstones
 from loki_py.distributor.metrics import DistributorMetrics
 from loki_py.errors import LokiError

@@ -7,9 +7,9 @@ from typing import NamedTuple
 
 from loki_py.base.encoding.checksum import crc32c
 from loki_py.base.runtime.lru import Lru
+from loki_py.base.time_units import NS_PER_S
 from loki_py.cluster.protocols import RateShare, RateShares
 from loki_py.config.limits import Limits, Overrides
-from loki_py.config.units import NS_PER_S
 from loki_py.errors import IngestionRateExceeded
 
 TENANTS_MAX = 100_000

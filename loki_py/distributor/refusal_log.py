@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
-from loki_py.config.units import DAY_NS, MINUTE_NS, NS_PER_S
+from loki_py.base.time_units import DAY_NS, MINUTE_NS, NS_PER_S
 from loki_py.distributor import refusals
 from loki_py.distributor.remedies import REMEDIES, UNKNOWN
 from loki_py.distributor.sender import Origin

@@ -15,9 +15,9 @@ from prometheus_client import CollectorRegistry
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.metrics import Metrics
 from loki_py.base.runtime.tasks import Tasks, settle
+from loki_py.base.time_units import NS_PER_S
 from loki_py.cluster.protocols import EntrySink, OnDecided, PushResult
 from loki_py.config.grpc_schema import IngesterClientConfig
-from loki_py.config.units import NS_PER_S
 from loki_py.distributor.quorum import QuorumTracker, too_few_replicas
 from loki_py.distributor.routing import Router, Routes
 from loki_py.distributor.stream_sets import StreamSet, mask_of, set_of_range

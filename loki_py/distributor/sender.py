@@ -3,7 +3,7 @@
 from ipaddress import ip_address
 from typing import NamedTuple
 
-_NS_PER_HOUR = 3_600_000_000_000
+from loki_py.base.time_units import HOUR_NS
 
 
 class Origin(NamedTuple):
@@ -41,4 +41,4 @@ class Sender(NamedTuple):
 
     def labels(self) -> tuple[str, str, str]:
         """Return the labels `tenant`, `retention_hours` and `format`."""
-        return self.tenant, str(self.retention_ns // _NS_PER_HOUR), self.push_format
+        return self.tenant, str(self.retention_ns // HOUR_NS), self.push_format

@@ -13,10 +13,10 @@ from typing import NoReturn
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.lru import Lru
 from loki_py.base.runtime.tasks import Tasks
+from loki_py.base.time_units import NS_PER_S
 from loki_py.cluster.protocols import Discard, EntrySink
 from loki_py.config.limits import Overrides
 from loki_py.config.schema import GROUP_WAIT_NS_MAX
-from loki_py.config.units import NS_PER_S
 from loki_py.distributor import refusals
 from loki_py.distributor.group_work import Push, RawBody, TooLargeForGroup
 from loki_py.distributor.groups import Group, PushGroups

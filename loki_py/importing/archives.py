@@ -12,7 +12,7 @@ from datetime import datetime, tzinfo
 from functools import partial
 from typing import IO, BinaryIO, cast
 
-from loki_py.config.units import NS_PER_S
+from loki_py.base.time_units import NS_PER_S
 from loki_py.importing.options import NotALog, Unreadable
 from loki_py.importing.unpacking import READ_BYTES
 

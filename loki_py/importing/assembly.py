@@ -19,7 +19,7 @@ import numpy as np
 import polars as pl
 import pyarrow as pa
 
-from loki_py.config.units import HOUR_NS
+from loki_py.base.time_units import HOUR_NS
 from loki_py.importing.notes import LineCounts, Skip
 from loki_py.importing.options import Contradiction, Unreadable
 from loki_py.importing.times.stamps import Ints

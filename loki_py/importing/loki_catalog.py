@@ -17,8 +17,8 @@ import numpy as np
 import numpy.typing as npt
 
 from loki_py.base.encoding.compression import decompress
-from loki_py.config.storage_schema import MS_NS
-from loki_py.config.units import DAY_NS, print_time
+from loki_py.base.time_units import DAY_NS, NS_PER_MS
+from loki_py.config.units import print_time
 from loki_py.errors import BodyTooLarge, TenantInvalid, ValidationFailed
 from loki_py.importing.loki_bucket import OBJECT_BYTES_MAX, LokiObjects, chunk_of_key
 from loki_py.importing.loki_index import ChunkRef, chunks_of_index
@@ -49,8 +49,8 @@ class ImportSelection:
         return self.start_ns // DAY_NS <= day <= (self.end_ns - 1) // DAY_NS
 
     def has_chunk(self, ref: ChunkRef) -> bool:
-        end_ns = (ref.through_ms + 1) * MS_NS
-        return ref.from_ms * MS_NS < self.end_ns and self.start_ns < end_ns
+        end_ns = (ref.through_ms + 1) * NS_PER_MS
+        return ref.from_ms * NS_PER_MS < self.end_ns and self.start_ns < end_ns
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,7 +133,7 @@ class ChunkCatalog:
         for key, size_bytes in objects.sizes(""):
             if found := chunk_of_key(key, size_bytes):
                 tenant, ref = found
-                first, last = (ms * MS_NS // DAY_NS for ms in ref[1:3])
+                first, last = (ms * NS_PER_MS // DAY_NS for ms in ref[1:3])
                 try:
                     for day in range(first, last + 1)[-CHUNK_DAYS_MAX:]:
                         self._add(tenant, day, ref)

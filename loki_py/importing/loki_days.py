@@ -10,8 +10,8 @@ from dataclasses import replace
 
 import numpy as np
 
+from loki_py.base.time_units import NS_PER_MS
 from loki_py.chunks.sorting import sort_and_deduplicate
-from loki_py.config.storage_schema import MS_NS
 from loki_py.importing.loki_bucket import ChunkReader, keys_of
 from loki_py.importing.loki_catalog import DayChunks
 from loki_py.importing.loki_chunks import batch_of_chunk
@@ -47,7 +47,7 @@ def batches_of_day(
         if size_bytes >= BATCH_BYTES or len(gathered) >= BATCH_CHUNKS_MAX:
             merged = _merged(gathered)
             is_next = np.array([each == batch.streams[0] for each in merged.streams])
-            waits = merged.timestamp_ns >= ref.from_ms * MS_NS
+            waits = merged.timestamp_ns >= ref.from_ms * NS_PER_MS
             waits &= is_next[merged.stream]
             if not waits.all():
                 yield merged.filter(~waits)

@@ -12,7 +12,7 @@ from typing import Protocol
 
 import numpy as np
 
-from loki_py.config.units import NS_PER_S
+from loki_py.base.time_units import NS_PER_S
 from loki_py.importing.notes import LineCounts, Notes
 from loki_py.importing.options import NotALog, Unreadable
 from loki_py.model.backfill import BackfillResult

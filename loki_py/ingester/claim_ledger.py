@@ -6,7 +6,7 @@ Pure. `now_ns` is the wall clock, and `monotonic_ns` schedules.
 import math
 from collections.abc import Callable, Mapping
 
-from loki_py.config.units import HOUR_NS
+from loki_py.base.time_units import HOUR_NS
 from loki_py.ring.claims import claim_for
 
 NARROWING_NS = HOUR_NS

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
+from loki_py.base.time_units import NS_PER_S
 from loki_py.errors import CorruptData, UnknownVersion
 from loki_py.ingester.blockstore import (
     BLOCKS_SUFFIX,
@@ -117,7 +118,7 @@ class DamagedFiles:
             "a damaged file may hold deleted lines and will be emptied; copy it if you "
             "want to examine it",
             path=str(path),
-            delay_seconds=self._delay_ns // 10**9,
+            delay_seconds=self._delay_ns // NS_PER_S,
         )
 
 

@@ -15,7 +15,7 @@ from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.lanes import Lanes
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import report_failure
-from loki_py.config.units import MINUTE_NS
+from loki_py.base.time_units import MINUTE_NS
 from loki_py.errors import LokiError
 from loki_py.ingester.blockstore import BlockStore, HotFlush
 from loki_py.ingester.flush_checks import FlushChecks, Verdicts

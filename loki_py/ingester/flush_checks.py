@@ -18,10 +18,10 @@ import polars as pl
 
 from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.base.runtime.clock import Clock
+from loki_py.base.time_units import DAY_NS
 from loki_py.chunks.pack.reader import row_read
 from loki_py.chunks.pack.selection import PackSelection
 from loki_py.config.limits import Overrides
-from loki_py.config.units import DAY_NS
 from loki_py.deletion.removals import Removals, Removed
 from loki_py.errors import CorruptData, ObjectNotFound
 from loki_py.index.files import PackRef, decode_index_file

@@ -17,6 +17,7 @@ from loki_py.base.runtime.lanes import Lanes, is_small
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.scheduler import BackgroundJob
 from loki_py.base.runtime.tasks import end_task, report_failure, supervise
+from loki_py.base.time_units import NS_PER_S
 from loki_py.config.schema import IngesterConfig
 from loki_py.errors import LokiError, Unavailable
 from loki_py.ingester.blockstore import BlockStore, LocalFile
@@ -143,7 +144,7 @@ class FlushScheduler:
 
     async def _run(self) -> None:
         while True:
-            await asyncio.sleep(self._config.flush_check_ns / 1e9)
+            await asyncio.sleep(self._config.flush_check_ns / NS_PER_S)
             self.round_began_ns = self._clock.monotonic_ns()
             try:
                 await self.flush_due()
@@ -238,7 +239,7 @@ class FlushScheduler:
         if elsewhere or outcome.damage:  # those entries were not compared
             record = msgspec.structs.replace(record, duplicates=DUPLICATES_UNCOUNTED)
         await self._record_flush(record, files)
-        seconds = (self._clock.monotonic_ns() - started_ns) / 1e9
+        seconds = (self._clock.monotonic_ns() - started_ns) / NS_PER_S
         self._metrics.flush_seconds.observe(seconds)
         self._metrics.chunks_sent.inc(len(elsewhere))
         self._metrics.duplicates.inc(outcome.record.duplicates)

@@ -14,8 +14,8 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
 
 from loki_py.base.runtime.clock import Clock
+from loki_py.base.time_units import DAY_NS, MINUTE_NS
 from loki_py.config.schema import IngesterConfig
-from loki_py.config.units import DAY_NS, MINUTE_NS
 from loki_py.errors import Unavailable
 from loki_py.ingester.blockstore import BlockStore, LocalFile
 from loki_py.ingester.flush_audit import FlushAudit

@@ -18,7 +18,7 @@ from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.metrics import Metrics
 from loki_py.base.runtime.shared_calls import SharedCall
 from loki_py.base.runtime.tasks import in_own_thread
-from loki_py.config.units import HOUR_NS, NS_PER_S
+from loki_py.base.time_units import HOUR_NS, NS_PER_S
 from loki_py.errors import LokiError
 from loki_py.ingester.claim_ledger import ClaimLedger
 from loki_py.ring.claim_keys import ClaimKeys

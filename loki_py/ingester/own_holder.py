@@ -14,6 +14,7 @@ from functools import partial
 from loki_py.base.runtime.clock import Clock, new_ulid
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import backoff_s
+from loki_py.base.time_units import NS_PER_S
 from loki_py.errors import NotReady
 from loki_py.ingester.disk_id import DiskId
 from loki_py.ingester.history_files import HistoryFiles
@@ -28,7 +29,7 @@ from loki_py.ring.lifecycler import Lifecycler
 from loki_py.ring.mirror import GRACE_HEARTBEATS
 from loki_py.ring.views import NOTICE_S
 
-REFRESH_NS = 10_000_000_000
+REFRESH_NS = 10 * NS_PER_S
 """How often the disk's serial is incremented while there are unflushed entries.
 
 A backup taken less than this long before a crash cannot be told apart from the original

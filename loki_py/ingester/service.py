@@ -20,6 +20,7 @@ from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.lanes import Lanes
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import end_task, supervise
+from loki_py.base.time_units import NS_PER_S
 from loki_py.cluster.protocols import (
     OnDecided,
     PatternCounter,
@@ -340,7 +341,7 @@ class Ingester:
         self._ticks = supervise(self._tick_forever, "ingester-ticks", is_essential=True)
         self._intake.is_open = self.is_running = True
         self._started_ns = self._clock.now_ns()
-        seconds = (self._clock.monotonic_ns() - started_ns) / 1e9
+        seconds = (self._clock.monotonic_ns() - started_ns) / NS_PER_S
         self._metrics.wal_replay_seconds.set(seconds)
 
     async def stop(self) -> None:

@@ -12,6 +12,7 @@ from typing import cast
 import numpy as np
 import numpy.typing as npt
 
+from loki_py.base.time_units import NS_PER_S
 from loki_py.index.postings import LabelIndex
 from loki_py.ingester.stream_slots import NEVER_NS, NO_SLOT, StreamSlots, grow_columns
 from loki_py.model.batch import Timestamps
@@ -21,7 +22,7 @@ from loki_py.model.stream_list import LISTED_MIN, StreamList
 
 _FIRST_CAPACITY = 64
 
-WIDEST_NS = 10_000_000_000
+WIDEST_NS = 10 * NS_PER_S
 """How long the label with the most values is cached."""
 
 LISTED_CHARS_MIN = 1 << 20

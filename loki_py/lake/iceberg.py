@@ -25,6 +25,7 @@ from pyiceberg.types import (
     TimestamptzType,
 )
 
+from loki_py.base.time_units import NS_PER_MS, NS_PER_S
 from loki_py.chunks.pack.schema import (
     METADATA_IDS,
     NANOS_PER_TICK,
@@ -145,8 +146,8 @@ def _metadata_of(
     state: SnapshotState, schema: Schema, list_url: str, snapshot_id: int, now_ns: int
 ) -> dict[str, Any]:
     folder, files = list_url.rsplit("/", 2)[0], state.table.files
-    stamp = {"snapshot-id": snapshot_id, "timestamp-ms": now_ns // 1_000_000}
-    complete = datetime.fromtimestamp(state.complete_ns // 1_000_000_000, UTC)
+    stamp = {"snapshot-id": snapshot_id, "timestamp-ms": now_ns // NS_PER_MS}
+    complete = datetime.fromtimestamp(state.complete_ns // NS_PER_S, UTC)
     summary = {
         "operation": "overwrite",
         "total-records": str(sum(file.rows for file in files)),

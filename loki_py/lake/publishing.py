@@ -11,11 +11,11 @@ from typing import NamedTuple
 import msgspec
 
 from loki_py.base.runtime.clock import Clock, new_ulid
+from loki_py.base.time_units import HOUR_NS
 from loki_py.compaction.catalog import Catalog
 from loki_py.compaction.policy import AgeClock
 from loki_py.compaction.process import JobRunner
 from loki_py.compaction.workspace import Workspace
-from loki_py.config.units import HOUR_NS
 from loki_py.lake.selection import inputs_of, table_of
 from loki_py.lake.snapshots import (
     committed,

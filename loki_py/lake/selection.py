@@ -16,11 +16,11 @@ from functools import partial
 
 import polars as pl
 
+from loki_py.base.time_units import DAY_NS
 from loki_py.chunks.pack.footer import PackFooter
 from loki_py.chunks.pack.schema import SERVICE
 from loki_py.compaction.catalog import Catalog, FileSummary, folder_of
 from loki_py.compaction.conflicts import SPAN_COLUMNS, first_overlap_ns, spans_of
-from loki_py.config.units import DAY_NS
 from loki_py.errors import CorruptData, ObjectNotFound
 from loki_py.index.files import PackRef
 from loki_py.lake.table import (

@@ -7,6 +7,7 @@ import math
 import re
 from decimal import Decimal
 
+from loki_py.base.time_units import HOUR_NS, MINUTE_NS, NS_PER_MS, NS_PER_S
 from loki_py.model.labels import quote
 
 NS_PER = {
@@ -14,10 +15,10 @@ NS_PER = {
     "us": 1_000,
     "µs": 1_000,
     "μs": 1_000,
-    "ms": 1_000_000,
-    "s": 1_000_000_000,
-    "m": 60_000_000_000,
-    "h": 3_600_000_000_000,
+    "ms": NS_PER_MS,
+    "s": NS_PER_S,
+    "m": MINUTE_NS,
+    "h": HOUR_NS,
 }
 DURATION_NS_MAX = 2**63 - 1
 FLOAT_EXPONENT_MIN = 6

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Generic, NamedTuple, TypeAlias, TypeVar
 
 from loki_py.base.runtime.lru import Lru
+from loki_py.base.time_units import NS_PER_S
 from loki_py.errors import QueryInvalid
 from loki_py.logql import ast
 from loki_py.logql.exec.empty_labels import long_sum_without_empty
@@ -169,7 +170,7 @@ def plan_of(
     *,
     start_ns: int,
     end_ns: int,
-    step_ns: int = 1_000_000_000,
+    step_ns: int = NS_PER_S,
     limit: int = LIMIT_DEFAULT,
     forward: bool = False,
     interval_ns: int = 0,

@@ -27,6 +27,7 @@ from typing import Literal
 from urllib.parse import quote, unquote
 
 from loki_py.base.encoding.ulid import ULID_PATTERN
+from loki_py.base.time_units import NS_PER_S
 
 ObjectKind = Literal[
     "packs", "index", "patterns", "deletes", "rules", "alerts", "views", "lake"
@@ -110,7 +111,7 @@ def parts_of_key(key: str) -> ObjectKey | None:
 
 def day_of(timestamp_ns: int) -> str:
     """Return the day folder of a timestamp, yyyy-mm-dd; 1970-01-01 at the earliest."""
-    seconds = max(timestamp_ns, 0) // 1_000_000_000
+    seconds = max(timestamp_ns, 0) // NS_PER_S
     return datetime.fromtimestamp(seconds, UTC).date().isoformat()
 
 

@@ -12,13 +12,14 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from loki_py.base.time_units import NS_PER_S
 from loki_py.errors import CorruptData
 from loki_py.model.labels import LabelSet, labels_of_canonical
 from loki_py.model.matchers import Conditions, selects
 from loki_py.model.runs import StreamRuns
 from loki_py.model.tombstones import StreamTombstones, Tombstones
 
-SPAN_NS = 10_000_000_000
+SPAN_NS = 10 * NS_PER_S
 """The length of a row's time span; a row's `time` is a multiple of this length."""
 
 PatternRows: TypeAlias = "pa.Table"

@@ -18,7 +18,7 @@ import numpy as np
 import pyarrow as pa
 
 from loki_py.base.runtime.lru import Lru
-from loki_py.config.units import NS_PER_S
+from loki_py.base.time_units import HOUR_NS, NS_PER_S
 from loki_py.logql import ast
 from loki_py.logql.exec.grid import range_grid
 from loki_py.logql.exec.log_leaf import LogPartial
@@ -30,7 +30,7 @@ from loki_py.model.results import Indices, Matrix, Result
 from loki_py.scan.spec import Scan
 from loki_py.scan.versions import Since, Version
 
-AGE_NS_MAX = 3_600 * NS_PER_S
+AGE_NS_MAX = HOUR_NS
 """After this long a result is computed in full, so that damaged data is noticed."""
 
 LATE_NS_MIN = NS_PER_S // 2

@@ -24,8 +24,8 @@ from loki_py.base.encoding.typed_json import unpacked
 from loki_py.base.runtime.caches import CACHES
 from loki_py.base.runtime.clock import Clock, SystemClock
 from loki_py.base.runtime.lru import Lru
+from loki_py.base.time_units import DAY_S, NS_PER_S
 from loki_py.cluster.replicas.partials import decode_partials, encode_partial
-from loki_py.config.units import NS_PER_S
 from loki_py.errors import CorruptData
 from loki_py.logql.exec.grid import Windows, range_grid
 from loki_py.logql.exec.label_keys import KeyedLabels, keys_of
@@ -58,7 +58,7 @@ RESULT_BYTES_MAX = 1 << 20
 """The size of the largest cached result. For a larger result, reading the fragment
 again costs about as much as using the cache."""
 
-RESULT_AGE_S_MAX = 86_400
+RESULT_AGE_S_MAX = DAY_S
 """The maximum age of a cached result; after that, the fragment is read again."""
 
 RESULTS_VERSION = 4

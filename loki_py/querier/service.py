@@ -22,6 +22,7 @@ from typing import Any, NamedTuple, TypeAlias, TypeVar
 from prometheus_client import CollectorRegistry
 
 from loki_py.base.runtime.clock import Clock
+from loki_py.base.time_units import NS_PER_S
 from loki_py.cluster.protocols import EntrySource, WithWarnings, warnings_of
 from loki_py.config.limits import Overrides
 from loki_py.errors import DataUnreadable, QueryTimeout
@@ -67,8 +68,6 @@ INLINE_FINISH_BYTES_MAX = 64 << 10
 
 DRILLDOWN = "grafana-lokiexplore-app"
 """The query tag `source` of Logs Drilldown, which prefers some series to an error."""
-
-_NS_PER_S = 1_000_000_000
 
 
 Forward: TypeAlias = Callable[
@@ -205,7 +204,7 @@ class Querier:
             request.query,
             request.time_ns,
             request.time_ns,
-            _NS_PER_S,
+            NS_PER_S,
             request.limit,
             forward=not request.newest_first,
             instant=True,
@@ -279,7 +278,7 @@ class Querier:
     @asynccontextmanager
     async def _deadline(self, tenant: str) -> AsyncIterator[None]:
         """Raise QueryTimeout once the tenant's `query_timeout` has passed."""
-        timeout_s = self._overrides.limits_of(tenant).query_timeout_ns / _NS_PER_S
+        timeout_s = self._overrides.limits_of(tenant).query_timeout_ns / NS_PER_S
         try:
             async with asyncio.timeout(timeout_s or None):
                 yield
@@ -312,7 +311,7 @@ class Querier:
         queued_ns = self._clock.monotonic_ns()
         async with self._deadline(tenant), self.executor.admitted(tenant):
             began_ns = self._clock.monotonic_ns()
-            self._metrics.queue_seconds.observe((began_ns - queued_ns) / _NS_PER_S)
+            self._metrics.queue_seconds.observe((began_ns - queued_ns) / NS_PER_S)
             value, outcomes = await self._sources.retrying(
                 lambda: self._memory.run(tenant, once)
             )

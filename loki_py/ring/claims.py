@@ -18,7 +18,7 @@ import msgspec
 
 from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.base.encoding.ulid import ULID_PATTERN
-from loki_py.config.units import MINUTE_NS
+from loki_py.base.time_units import MINUTE_NS
 
 VERSION = 1
 

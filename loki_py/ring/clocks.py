@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from statistics import median_low
 
-from loki_py.config.units import MINUTE_NS
+from loki_py.base.time_units import MINUTE_NS
 
 SKEW_NS_MAX = MINUTE_NS
 """A clock that differs more than this from the median is reported."""

@@ -15,7 +15,7 @@ from contextlib import suppress
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import TaskService, backoff_s
-from loki_py.config.units import NS_PER_S
+from loki_py.base.time_units import NS_PER_S
 from loki_py.errors import LokiError
 from loki_py.ring.clocks import ClockOffsets
 from loki_py.ring.desc import Heartbeat

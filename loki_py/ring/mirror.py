@@ -16,7 +16,7 @@ from collections.abc import Container, Mapping
 from dataclasses import replace
 
 from loki_py.base.runtime.clock import Clock
-from loki_py.config.units import NS_PER_S
+from loki_py.base.time_units import NS_PER_S
 from loki_py.ring.desc import InstanceDesc, InstanceState, RingDesc
 from loki_py.ring.encoding import decode_instance
 from loki_py.ring.key_mirror import KeyMirror

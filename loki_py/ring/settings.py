@@ -2,8 +2,8 @@
 
 from dataclasses import dataclass, replace
 
+from loki_py.base.time_units import NS_PER_S
 from loki_py.config.ring_schema import RingConfig
-from loki_py.config.units import NS_PER_S
 from loki_py.ring.desc import Placement
 from loki_py.ring.tokens import TOKENS_PER_INSTANCE
 

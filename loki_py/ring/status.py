@@ -4,7 +4,8 @@ from collections.abc import Iterable, Iterator, Mapping
 
 import msgspec
 
-from loki_py.config.units import NS_PER_S, print_duration, print_time
+from loki_py.base.time_units import NS_PER_S
+from loki_py.config.units import print_duration, print_time
 from loki_py.model.problems import Kind, Problem, listed
 from loki_py.ring import repairs
 from loki_py.ring.desc import InstanceDesc, Placement

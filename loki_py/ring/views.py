@@ -11,7 +11,7 @@ every ingester that has seen it.
 from collections import deque
 from typing import NamedTuple
 
-from loki_py.config.units import NS_PER_S
+from loki_py.base.time_units import NS_PER_S
 
 NOTICE_S = 1.0
 

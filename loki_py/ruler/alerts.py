@@ -12,15 +12,16 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum
 
+from loki_py.base.time_units import MINUTE_NS
 from loki_py.errors import RequestRejected
 from loki_py.model.results import Labels
 
 ALERT_NAME = "alertname"
 
-RESOLVED_NS = 15 * 60 * 1_000_000_000
+RESOLVED_NS = 15 * MINUTE_NS
 """How long a resolved alert is retained, so that every Alertmanager is notified."""
 
-RESTART_NS = 10 * 60 * 1_000_000_000
+RESTART_NS = 10 * MINUTE_NS
 """An outage up to this long counts as a restart, which does not change alerts."""
 
 

@@ -15,10 +15,10 @@ import msgspec
 
 from loki_py.base.encoding.typed_json import coerced
 from loki_py.base.runtime.clock import Clock
+from loki_py.base.time_units import NS_PER_S
 from loki_py.client.connection import RequestFailed
 from loki_py.config.ruler_schema import OAuth2Config, SigV4Config
 from loki_py.config.storage_schema import S3HttpConfig
-from loki_py.config.units import NS_PER_S
 from loki_py.ruler.endpoints import Endpoint, Target
 
 EXPIRY_MARGIN_S = 10

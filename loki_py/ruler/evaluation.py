@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Self, TypeAlias
 
+from loki_py.base.time_units import NS_PER_S
 from loki_py.model.results import Data, Labels, Scalar, Vector
 from loki_py.ruler.alerts import (
     AlertPolicy,
@@ -130,5 +131,5 @@ def alert_samples(alerts: Alerts) -> Iterator[Sample]:
             state = (NAME, "ALERTS"), ("alertstate", alert.state.value)
             yield labels_with(alert.labels, state), 1.0
             since = ((NAME, "ALERTS_FOR_STATE"),)
-            active_s = alert.active_ns // 1_000_000_000
+            active_s = alert.active_ns // NS_PER_S
             yield labels_with(alert.labels, since), float(active_s)

@@ -14,6 +14,7 @@ from typing import TypeAlias
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import in_own_thread, report_failure
+from loki_py.base.time_units import MINUTE_NS, NS_PER_S
 from loki_py.config.ruler_schema import RulerConfig
 from loki_py.errors import LokiError
 from loki_py.logql import ast
@@ -43,11 +44,11 @@ from loki_py.ruler.remote_write import RemoteWriter
 from loki_py.ruler.templates import TemplateContext, TemplateExpander
 from loki_py.ruler.webhooks import Webhooks
 
-INTERVAL_NS_MIN = 1_000_000_000
+INTERVAL_NS_MIN = NS_PER_S
 """The minimum interval that a rule group may set; shorter intervals are raised to
 it."""
 
-TEMPLATES_NS_MAX = 60 * 1_000_000_000
+TEMPLATES_NS_MAX = MINUTE_NS
 """The time after which a rule's templates may start no more queries."""
 
 _log = logger_of("ruler")
@@ -255,7 +256,7 @@ class GroupRun:
         def run_query(query: str) -> Sequence[Sample]:
             if self.clock.monotonic_ns() > until_ns:
                 raise RuleFailed(
-                    f"templates take longer than {TEMPLATES_NS_MAX / 1e9} s"
+                    f"templates take longer than {TEMPLATES_NS_MAX / NS_PER_S} s"
                 )
             found = asyncio.run_coroutine_threadsafe(self._query(query, at_ns), loop)
             return found.result()

@@ -14,6 +14,7 @@ import mmh3
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.scheduler import FairSemaphore
 from loki_py.base.runtime.tasks import backoff_s, end_task, isolated, supervise
+from loki_py.base.time_units import MINUTE_NS, NS_PER_MS, NS_PER_S
 from loki_py.errors import LokiError
 from loki_py.ruler.alert_store import AlertStore, encode_alerts
 from loki_py.ruler.group_run import GroupRun
@@ -21,21 +22,20 @@ from loki_py.ruler.metrics import GroupMetrics
 from loki_py.ruler.notifier import SHUTDOWN_SEND_S
 from loki_py.ruler.outbox import Outbox
 
-STORED_NS = 5 * 60 * 1_000_000_000
+STORED_NS = 5 * MINUTE_NS
 """How often unchanged alerts are stored again. After an outage, the age of the stored
 alerts shows how long the outage lasted."""
 
 DELETED_SEND_S = 10.0
 """How long the resolutions of a deleted group are sent to webhooks at a time."""
 
-_MS = 1_000_000
 _log = logger_of("ruler")
 
 
 def offset_ns_of(tenant: str, namespace: str, name: str, *, interval_ns: int) -> int:
     """Return a group's offset from multiples of the interval, in whole ms."""
     low, _ = mmh3.hash64(f"{tenant}/{namespace}/{name}".encode(), signed=False)
-    return low % max(interval_ns // _MS, 1) * _MS
+    return low % max(interval_ns // NS_PER_MS, 1) * NS_PER_MS
 
 
 def last_due_ns(now_ns: int, *, interval_ns: int, offset_ns: int) -> int:
@@ -131,7 +131,7 @@ class GroupTask:
         place = self.run.tenant, *self.run.named.place
         offset_ns = offset_ns_of(*place, interval_ns=interval_ns)
         due = partial(last_due_ns, interval_ns=interval_ns, offset_ns=offset_ns)
-        self._metrics.interval.labels(*self._label).set(interval_ns / 1e9)
+        self._metrics.interval.labels(*self._label).set(interval_ns / NS_PER_S)
         self._metrics.rules.labels(*self._label).set(len(self.run.rules))
         # Evaluations that were due before this ruler had the group are skipped.
         at_ns = due(self._clock.now_ns())
@@ -154,7 +154,7 @@ class GroupTask:
 
     async def _wait_until(self, time_ns: int) -> None:
         """Return at this time, or earlier if the task is stopped."""
-        seconds = (time_ns - self._clock.now_ns()) / 1e9
+        seconds = (time_ns - self._clock.now_ns()) / NS_PER_S
         with suppress(TimeoutError):
             async with asyncio.timeout(max(seconds, 0.001)):
                 await self._stopping.wait()
@@ -205,8 +205,8 @@ class GroupTask:
         metrics.evaluations.labels(*label).inc(len(run.rules))
         failed = sum(bool(each.error) for each in run.rules)
         metrics.failures.labels(*label).inc(failed)
-        metrics.duration.labels(*label).set(run.duration_ns / 1e9)
-        metrics.evaluated_at.labels(*label).set(run.evaluated_ns / 1e9)
+        metrics.duration.labels(*label).set(run.duration_ns / NS_PER_S)
+        metrics.evaluated_at.labels(*label).set(run.evaluated_ns / NS_PER_S)
         delay_ns = self._clock.now_ns() - run.evaluated_ns
-        metrics.delay.labels(*label).set(delay_ns / 1e9)
+        metrics.delay.labels(*label).set(delay_ns / NS_PER_S)
         metrics.samples.labels(*label).set(run.samples_count)

@@ -16,6 +16,7 @@ import msgspec
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import backoff_s, end_task, supervise
+from loki_py.base.time_units import NS_PER_MS, NS_PER_S
 from loki_py.client.connection import RequestFailed
 from loki_py.config.limits import Limits
 from loki_py.config.ruler_schema import AlertmanagerConfig, RulerConfig, with_overrides
@@ -89,8 +90,8 @@ def encode_notices(notices: Iterable[Notification]) -> bytes:
 
 
 def _time_of(time_ns: int) -> str:
-    when = datetime.fromtimestamp(time_ns // 1_000_000_000, UTC)
-    return f"{when:%Y-%m-%dT%H:%M:%S}.{time_ns // 1_000_000 % 1000:03d}Z"
+    when = datetime.fromtimestamp(time_ns // NS_PER_S, UTC)
+    return f"{when:%Y-%m-%dT%H:%M:%S}.{time_ns // NS_PER_MS % 1000:03d}Z"
 
 
 class NotificationQueue:

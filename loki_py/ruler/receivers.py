@@ -14,6 +14,7 @@ from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.reloading import read_settled
 from loki_py.base.runtime.tasks import in_own_thread
+from loki_py.base.time_units import NS_PER_S
 from loki_py.client.connection import RequestFailed, Server, certificate_of
 from loki_py.config.ruler_schema import (
     AlertmanagerClientConfig,
@@ -23,7 +24,6 @@ from loki_py.config.ruler_schema import (
     RemoteWriteClientConfig,
     WebhookConfig,
 )
-from loki_py.config.units import NS_PER_S
 from loki_py.ruler.authorizers import OAuth2, SigV4
 from loki_py.ruler.endpoints import USER_AGENT, Authorizer, Endpoint, Target
 

@@ -17,6 +17,7 @@ from urllib.parse import quote, unquote
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import backoff_s, end_task, supervise
+from loki_py.base.time_units import NS_PER_MS, NS_PER_S
 from loki_py.client.connection import RequestFailed
 from loki_py.config.limits import Limits
 from loki_py.config.ruler_schema import (
@@ -24,7 +25,6 @@ from loki_py.config.ruler_schema import (
     RulerConfig,
     with_overrides,
 )
-from loki_py.config.units import NS_PER_S
 from loki_py.errors import ConfigInvalid, UnknownVersion
 from loki_py.model.results import Labels
 from loki_py.ruler.metrics import WriterMetrics
@@ -48,7 +48,6 @@ _HEADERS = {
     "Content-Encoding": "snappy",
     "X-Prometheus-Remote-Write-Version": "0.1.0",
 }
-_MS = 1_000_000
 _log = logger_of("ruler")
 
 Samples: TypeAlias = Sequence[tuple[Labels, float | None]]
@@ -124,7 +123,7 @@ class RemoteWriter:
                 if not retained:
                     continue
                 queue = await self._queue(tenant, name, config)
-                at_ms, count_max = at_ns // _MS, config.queue_config.samples_max
+                at_ms, count_max = at_ns // NS_PER_MS, config.queue_config.samples_max
                 for first in range(0, len(retained), count_max):
                     batch = retained[first : first + count_max]
                     request = compressed(encode_samples(batch, at_ms=at_ms))
@@ -173,7 +172,7 @@ class _Queue:
         self.config = config
         self.on_empty: Callable[[], None] | None = None
         self._clock = clock
-        self._age_ms_max = settings.age_ns_max // _MS
+        self._age_ms_max = settings.age_ns_max // NS_PER_MS
         self._files = SampleFiles(
             settings.folder / _folder_name_of(tenant) / _folder_name_of(name),
             samples_max=config.queue_config.samples_max,
@@ -316,7 +315,7 @@ class _Queue:
 
     def _is_too_old(self, parts: Sequence[SampleBatch]) -> bool:
         newest_ms = max(part.at_ms for part in parts)
-        return self._clock.now_ns() // _MS - newest_ms > self._age_ms_max
+        return self._clock.now_ns() // NS_PER_MS - newest_ms > self._age_ms_max
 
     def _pause_s(self, failures: int) -> float:
         queue = self.config.queue_config

@@ -29,6 +29,7 @@ from loki_py.base.runtime.lanes import Lanes
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.scheduler import FairSemaphore
 from loki_py.base.runtime.tasks import Tasks, end_task, supervise
+from loki_py.base.time_units import NS_PER_S
 from loki_py.errors import LokiError
 from loki_py.ruler.alert_store import (
     AlertStore,
@@ -180,7 +181,7 @@ class Ruler:
                 _log.warning("rules cannot be read", error=str(error))
             with suppress(TimeoutError):
                 async with asyncio.timeout(
-                    min(self._config.poll_ns / 1e9, OWNERSHIP_CHECK_S)
+                    min(self._config.poll_ns / NS_PER_S, OWNERSHIP_CHECK_S)
                 ):
                     await self._changed.wait()
 

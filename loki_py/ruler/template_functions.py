@@ -5,10 +5,11 @@ import math
 import re
 from datetime import UTC
 
+from loki_py.base.time_units import NS_PER_S
 from loki_py.logql.literals import parse_float, parse_prometheus_duration, print_float
 from loki_py.logql.template.builtins import BUILTINS
 from loki_py.logql.template.errors import CallFailed
-from loki_py.logql.template.gotime import NS, GoTime
+from loki_py.logql.template.gotime import GoTime
 from loki_py.logql.template.replacing import regexp_count, regexp_replaced
 from loki_py.logql.template.signatures import Signature
 from loki_py.logql.template.strings import lowered, title, uppered, url_escaped
@@ -17,13 +18,13 @@ from loki_py.logql.template.values import Duration, GoStruct, Value, type_name
 _SMALL = "munpfazy"
 _LARGE = "kMGTPEZY"
 _HOST_PORT = re.compile(r"(?:\[([^\[\]]*)\]|([^:\[\]]*)):([^:]*)")
-_SECONDS_MAX = 2**63 / NS
+_SECONDS_MAX = 2**63 / NS_PER_S
 
 
 def _number(value: Value) -> float:
     match value:
         case Duration():
-            return int(value) / NS
+            return int(value) / NS_PER_S
         case bool():
             pass
         case int() | float():
@@ -77,7 +78,9 @@ def _time_of(value: Value) -> GoTime:
         raise CallFailed(f"{_shown(number)} is not a time")
     whole = math.floor(number)
     # Rounded to milliseconds: a float cannot hold today's times much more exactly.
-    return GoTime(whole * NS + round((number - whole) * 1000) * (NS // 1000), UTC)
+    return GoTime(
+        whole * NS_PER_S + round((number - whole) * 1000) * (NS_PER_S // 1000), UTC
+    )
 
 
 def _humanized_time(value: Value) -> str:
@@ -89,12 +92,12 @@ def _duration_of(value: Value) -> Duration:
     number = _number(value)
     if not abs(number) < _SECONDS_MAX:
         raise CallFailed(f"{_shown(number)} is not a duration")
-    return Duration(int(number * NS))
+    return Duration(int(number * NS_PER_S))
 
 
 def _parsed_duration(text: str) -> float:
     sign = -1 if text.startswith("-") else 1
-    return sign * parse_prometheus_duration(text.removeprefix("-")) / NS
+    return sign * parse_prometheus_duration(text.removeprefix("-")) / NS_PER_S
 
 
 def _split_port(text: str) -> tuple[str, str]:

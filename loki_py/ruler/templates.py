@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from urllib.parse import urlsplit
 
+from loki_py.base.time_units import NS_PER_MS
 from loki_py.errors import LokiError
 from loki_py.logql.template.errors import CallFailed, TemplateError, TemplateInvalid
 from loki_py.logql.template.nodes import Tree
@@ -90,7 +91,7 @@ class TemplateExpander:
         functions = {
             **ALERT_FUNCTIONS,
             "query": Signature("s", self._cached_query),
-            "now": Signature("", lambda: self.at_ns // 1_000_000 / 1000),
+            "now": Signature("", lambda: self.at_ns // NS_PER_MS / 1000),
             "externalURL": Signature("", lambda: context.external_url),
             "pathPrefix": Signature("", lambda: urlsplit(context.external_url).path),
         }

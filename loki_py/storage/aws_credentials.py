@@ -22,8 +22,8 @@ from botocore.credentials import (
 )
 from botocore.exceptions import BotoCoreError, NoCredentialsError
 
+from loki_py.base.time_units import NS_PER_S
 from loki_py.config.storage_schema import S3Config, S3HttpConfig
-from loki_py.config.units import NS_PER_S
 from loki_py.storage.aws_clients import default_authorities
 
 LOOKUP_S = 5.0

@@ -12,8 +12,8 @@ from pymemcache import Client
 from pymemcache.exceptions import MemcacheServerError
 
 from loki_py.base.runtime.logs import logger_of
+from loki_py.base.time_units import NS_PER_S
 from loki_py.config.cache_schema import MemcachedConfig
-from loki_py.config.units import NS_PER_S
 from loki_py.storage.cache import FRAME_BYTES, CacheMetrics
 from loki_py.storage.cache_remote import Backend, CacheServer, RequestDeclined
 from loki_py.storage.caching import PAGE_BYTES

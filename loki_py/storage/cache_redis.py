@@ -14,9 +14,9 @@ from redis.cluster import ClusterNode, LoadBalancingStrategy
 from redis.exceptions import ClusterError, RedisClusterException
 from redis.retry import Retry
 
+from loki_py.base.time_units import HOUR_NS, NS_PER_MS, NS_PER_S
 from loki_py.config.cache_schema import RedisConfig
-from loki_py.config.storage_schema import MS_NS
-from loki_py.config.units import HOUR_NS, MIB, NS_PER_S
+from loki_py.config.units import MIB
 from loki_py.storage.cache import CacheMetrics
 from loki_py.storage.cache_remote import Backend, RequestDeclined
 
@@ -49,7 +49,7 @@ class _Server:
     def __init__(self, config: RedisConfig) -> None:
         self._config = config
         # Values always expire, because a server without `maxmemory` evicts nothing.
-        self._ttl_ms = -(-config.expiration_ns // MS_NS)
+        self._ttl_ms = -(-config.expiration_ns // NS_PER_MS)
         self._lock = threading.Lock()
         self._client: Any = None
 

@@ -21,7 +21,7 @@ from pymemcache.client.rendezvous import RendezvousHash
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import Throttle, logger_of
 from loki_py.base.runtime.threads import ThreadPool
-from loki_py.config.units import NS_PER_S
+from loki_py.base.time_units import NS_PER_S
 from loki_py.errors import Unavailable
 from loki_py.storage.cache import CacheMetrics
 

@@ -15,8 +15,9 @@ from typing import Any, BinaryIO, TypeVar
 
 from prometheus_client import CollectorRegistry
 
+from loki_py.base.time_units import NS_PER_MS, NS_PER_S
 from loki_py.config.storage_schema import AzureAccount, GcsAccount
-from loki_py.config.units import NS_PER_S, unix_ns_of
+from loki_py.config.units import unix_ns_of
 from loki_py.errors import ConfigInvalid, TruncatedData
 from loki_py.storage.azure_account import azure_factory
 from loki_py.storage.checksums import CHECKSUM_NAME, check_checksum, checksum_of
@@ -307,7 +308,7 @@ def _clients_of(
         "retry_timeout": timedelta(seconds=PAGE_RETRY_S_MAX),
         "backoff": {
             # obstore needs a first pause above 0.
-            "init_backoff": _delta_of(max(backoff.min_ns, 1_000_000)),
+            "init_backoff": _delta_of(max(backoff.min_ns, NS_PER_MS)),
             "max_backoff": _delta_of(backoff.max_ns),
             "base": 2,
         },

@@ -6,8 +6,8 @@ from prometheus_client import CollectorRegistry, Histogram
 
 from loki_py.base.runtime.metrics import Metrics
 from loki_py.base.runtime.tasks import backoff_s
+from loki_py.base.time_units import NS_PER_S
 from loki_py.config.storage_schema import BackoffConfig
-from loki_py.config.units import NS_PER_S
 
 RETRIES_LEFT_MAX = 100
 """The retry budget that all requests share.

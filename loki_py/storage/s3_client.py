@@ -16,8 +16,8 @@ from botocore.handlers import validate_bucket_name
 from botocore.parsers import ResponseParserError
 from urllib3.exceptions import HTTPError
 
+from loki_py.base.time_units import NS_PER_S
 from loki_py.config.storage_schema import S3Config
-from loki_py.config.units import NS_PER_S
 from loki_py.errors import TruncatedData, Unavailable
 from loki_py.storage.aws_clients import authorities_of, client_of
 from loki_py.storage.aws_credentials import session_of

@@ -17,8 +17,8 @@ from http import HTTPStatus
 
 import urllib3
 
+from loki_py.base.time_units import NS_PER_S
 from loki_py.config.storage_schema import S3Config
-from loki_py.config.units import NS_PER_S
 from loki_py.storage.aws_clients import authorities_of
 from loki_py.storage.evidence import Reply
 from loki_py.storage.retries import Retries

@@ -12,8 +12,8 @@ from botocore.httpsession import URLLib3Session
 from botocore.utils import get_environ_proxies
 
 from loki_py.base.system.linux import options_to_limit_unsent
+from loki_py.base.time_units import NS_PER_S
 from loki_py.config.storage_schema import S3Config
-from loki_py.config.units import NS_PER_S
 from loki_py.storage.aws_clients import authorities_of
 
 UNSENT_BYTES_MAX = 32 << 10

@@ -5,7 +5,7 @@ Written by hand, because importing the message classes would slow down every sta
 Pure: values in, bytes out.
 """
 
-from loki_py.config.units import NS_PER_S
+from loki_py.base.time_units import NS_PER_S
 from loki_py.wire.proto_parts import bytes_field, number_field
 
 _RETRY_INFO_TYPE = b"type.googleapis.com/google.rpc.RetryInfo"

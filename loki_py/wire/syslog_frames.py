@@ -19,7 +19,7 @@ import numpy as np
 import numpy.typing as npt
 
 from loki_py.base.kernels.sandbox import Output, run
-from loki_py.config.units import NS_PER_S
+from loki_py.base.time_units import NS_PER_S
 
 FURTHER_LINES_NS_MAX = 10 * NS_PER_S
 """A line that arrives longer after a message does not continue it."""

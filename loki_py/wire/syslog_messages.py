@@ -22,7 +22,7 @@ import pyarrow as pa
 
 from loki_py.base.encoding.words import Bytes
 from loki_py.base.kernels.sandbox import Output, run
-from loki_py.config.units import NS_PER_S
+from loki_py.base.time_units import NS_PER_S
 from loki_py.model.batch import Rows, Timestamps
 from loki_py.wire.push_columns import copied_texts
 from loki_py.wire.syslog_frames import Frames

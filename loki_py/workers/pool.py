@@ -26,8 +26,8 @@ from loki_py.base.runtime.tasks import (
     supervise,
 )
 from loki_py.base.system.shared_memory import Address
+from loki_py.base.time_units import NS_PER_S
 from loki_py.config.schema import Config
-from loki_py.config.units import NS_PER_S
 from loki_py.errors import LokiError, Unavailable
 from loki_py.workers.link import Link, LinkLost
 from loki_py.workers.metrics import Samples, Totals, with_ended

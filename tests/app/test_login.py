@@ -12,7 +12,7 @@ from fakes.identity_provider import DISCOVERY, IdentityProvider, bearer, running
 from loki_py.api.auth import cookies, discovery, userinfo
 from loki_py.app.environment import SYSTEM
 from loki_py.base.runtime.clock import SystemClock
-from loki_py.config.units import HOUR_NS
+from loki_py.base.time_units import HOUR_NS
 
 HOME = "https://logs.test/"
 LABELS = "/loki/api/v1/labels"

@@ -12,8 +12,8 @@ from loki_py.app.member_settings import (
 from loki_py.app.targets import COMPONENTS, roles_of
 from loki_py.app.wiring import wire
 from loki_py.base.runtime.logs import LogLevel
+from loki_py.base.time_units import NS_PER_S
 from loki_py.config.loader import parse_config
-from loki_py.config.units import NS_PER_S
 from loki_py.errors import ConfigInvalid
 from loki_py.querier.sources.index import INDEX_REFRESH_NS
 

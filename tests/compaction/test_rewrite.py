@@ -11,11 +11,11 @@ from fakes.flushes import flush
 from fakes.memory_store import MemoryStore
 from fakes.packs import released_packs, selection_of
 
+from loki_py.base.time_units import DAY_NS
 from loki_py.chunks.pack.reader import Pack, row_read
 from loki_py.compaction import external_sort, merge, output, rewrite
 from loki_py.compaction.plan import Merge, stored_of
 from loki_py.compaction.rewrite import Rewriter
-from loki_py.config.units import DAY_NS
 from loki_py.index.files import PackEntry, decode_index_file, encode_index_file
 from loki_py.model.batch import METADATA_COLUMNS_MAX
 from loki_py.model.tombstones import NO_TOMBSTONES

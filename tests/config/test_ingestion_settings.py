@@ -3,9 +3,9 @@
 import pytest
 from fakes.runtime_files import parse_overrides
 
+from loki_py.base.time_units import HOUR_NS
 from loki_py.config.loader import parse_config
 from loki_py.config.otlp import OtlpAction, OtlpRules
-from loki_py.config.units import HOUR_NS
 
 
 @pytest.mark.parametrize(

@@ -10,9 +10,9 @@ from fakes.memory_store import MemoryStore
 from prometheus_client import CollectorRegistry
 
 from loki_py.base.runtime.clock import ManualClock
+from loki_py.base.time_units import DAY_NS, HOUR_NS
 from loki_py.cluster.protocols import STORED
 from loki_py.config.limits import Limits, StaticOverrides
-from loki_py.config.units import DAY_NS, HOUR_NS
 from loki_py.deletion.active import ActiveTombstones
 from loki_py.deletion.store import DeleteStore
 from loki_py.distributor import hidden

@@ -4,7 +4,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from loki_py.base.runtime.clock import ManualClock
-from loki_py.config.units import DAY_NS, MINUTE_NS
+from loki_py.base.time_units import DAY_NS, MINUTE_NS
 from loki_py.distributor.refusal_log import (
     LOGGED_PER_S_MAX,
     REFUSALS_MAX,

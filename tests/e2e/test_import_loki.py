@@ -10,7 +10,7 @@ from fakes.loki_buckets import entry, expected, unpacked
 from harness import Api, Server
 
 from launcher.minio import ACCESS_KEY, REGION, SECRET_KEY
-from loki_py.config.units import DAY_NS
+from loki_py.base.time_units import DAY_NS
 
 KEYS = {
     "AWS_ACCESS_KEY_ID": ACCESS_KEY,

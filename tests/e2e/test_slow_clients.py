@@ -13,7 +13,7 @@ from harness import Api, Server, until
 from websockets.exceptions import ConnectionClosed, InvalidMessage
 from websockets.sync.client import connect
 
-from loki_py.config.units import NS_PER_S
+from loki_py.base.time_units import NS_PER_S
 
 HALF_A_HEAD = b"POST /loki/api/v1/push HTTP/1.1\r\nHost: x\r\nContent-Le"
 HALF_A_BODY = (

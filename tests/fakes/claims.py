@@ -9,9 +9,9 @@ from fakes.rings import instance
 from prometheus_client import CollectorRegistry
 
 from loki_py.base.runtime.clock import ManualClock
+from loki_py.base.time_units import NS_PER_S
 from loki_py.cluster.claims.cleaner import ClaimWithdrawal
 from loki_py.cluster.claims.reader import ClaimReader
-from loki_py.config.units import NS_PER_S
 from loki_py.errors import Unavailable
 from loki_py.ingester.own_claims import OwnClaims
 from loki_py.ring.claim_keys import ClaimKeys

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from operator import itemgetter
 
 from loki_py.base.runtime.clock import Clock
-from loki_py.config.units import NS_PER_S
+from loki_py.base.time_units import NS_PER_S
 from loki_py.ring.kv.abc import (
     KvChange,
     KvEntry,

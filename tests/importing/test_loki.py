@@ -7,8 +7,8 @@ import pytest
 from fakes.entry_batches import rows_of
 from fakes.loki_buckets import NAMES, entry, expected, unpacked
 
+from loki_py.base.time_units import HOUR_NS
 from loki_py.cli.ingest import loki_import
-from loki_py.config.units import HOUR_NS
 from loki_py.importing import loki_chunks, loki_days
 from loki_py.importing.loki_bucket import chunk_of_key
 from loki_py.importing.loki_catalog import ImportSelection

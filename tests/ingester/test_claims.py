@@ -11,8 +11,8 @@ from fakes.ingester_rig import IngesterRig
 from fakes.ingesters import batch_of, group_of
 
 from loki_py.app.ingester import _withdraw_claims
+from loki_py.base.time_units import DAY_NS, HOUR_NS, MINUTE_NS
 from loki_py.cluster.claims.cleaner import ClaimSweeper, ClaimWithdrawal
-from loki_py.config.units import DAY_NS, HOUR_NS, MINUTE_NS
 from loki_py.errors import LokiError, Unavailable
 from loki_py.ingester import own_claims
 from loki_py.model.group_batch import GroupBatch

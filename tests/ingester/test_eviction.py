@@ -14,8 +14,8 @@ from test_ingester_service import THREE, expected, rows_of
 
 from loki_py.base.encoding.checksum import crc32c
 from loki_py.base.runtime.tasks import end_task
+from loki_py.base.time_units import DAY_NS
 from loki_py.chunks.block import format as blocks
-from loki_py.config.units import DAY_NS
 from loki_py.errors import UnknownVersion
 from loki_py.ingester import blockstore
 from loki_py.model.group_batch import PushKind

@@ -6,10 +6,10 @@ from test_store_reader import NOW, STREAMS, Bucket, S, entries, lines_of, scan
 
 from loki_py.base.encoding.ulid import ulid_of
 from loki_py.base.runtime.clock import ManualClock
+from loki_py.base.time_units import DAY_NS
 from loki_py.errors import NotReady
 from loki_py.model.object_keys import index_key
 from loki_py.querier.sources import index as reader_module
-from loki_py.querier.sources.index import DAY_NS
 from loki_py.querier.sources.packs import StoreReader
 
 DAYS = 60

@@ -10,6 +10,7 @@ import numpy as np
 import polars as pl
 
 from loki_py.analysis.insights.reservoir import SERVICE, Drawn
+from loki_py.base.time_units import NS_PER_S
 from loki_py.logql import ast
 from loki_py.logql.exec.frame import Frame, Mask, true_in
 from loki_py.logql.exec.portions import in_portions
@@ -171,7 +172,7 @@ def with_numbers(cells: pl.DataFrame) -> pl.DataFrame:
     values = cells["value"]
     number = values.cast(pl.Float64, strict=False).to_numpy(writable=True)
     kind = np.isfinite(number).astype(np.uint32)
-    units = ((_IS_DURATION, durations_ns_of, 1e9), (_IS_SIZE, sizes_of, 1))
+    units = ((_IS_DURATION, durations_ns_of, NS_PER_S), (_IS_SIZE, sizes_of, 1))
     for code, (pattern, convert, scale) in enumerate(units, 2):
         fits = values.str.contains(pattern)
         if fits.any():

@@ -16,8 +16,8 @@ from loki_py.analysis.insights.reservoir import Reservoir
 from loki_py.analysis.insights.sample import Sample, sample_of
 from loki_py.analysis.insights.traces import TraceLine, id_fields, merged, trace_queries
 from loki_py.base.runtime.clock import Clock
+from loki_py.base.time_units import NS_PER_S
 from loki_py.config.limits import Overrides
-from loki_py.config.units import NS_PER_S
 from loki_py.errors import QueryInvalid, QueryTimeout, RequestRejected
 from loki_py.logql import ast
 from loki_py.logql.parser import parse

@@ -15,7 +15,7 @@ from loki_py.analysis.insights.traceback_forms import (
     exception_in,
     with_forms,
 )
-from loki_py.config.units import NS_PER_S
+from loki_py.base.time_units import NS_PER_S
 
 NEAR_NS = NS_PER_S // 2
 """Lines that follow each other within this time may be one traceback."""

@@ -18,7 +18,7 @@ from loki_py.analysis.patterns.store import (
 )
 from loki_py.base.encoding.ulid import ULID_RANDOM_BYTES, created_ns_of, ulid_of
 from loki_py.base.runtime.lru import Lru
-from loki_py.config.units import DAY_NS
+from loki_py.base.time_units import DAY_NS
 from loki_py.errors import CorruptData, ObjectNotFound, UnknownVersion
 from loki_py.model.object_keys import ObjectKey, parts_of_key, prefix_of
 from loki_py.model.pattern_rows import texts_count, untouched_rows

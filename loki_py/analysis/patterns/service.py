@@ -30,8 +30,8 @@ from loki_py.base.runtime.caches import CACHES
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import end_task, report_failure, supervise
+from loki_py.base.time_units import MINUTE_NS, NS_PER_S
 from loki_py.cluster.protocols import PatternsInMemory
-from loki_py.config.units import NS_PER_S
 from loki_py.errors import Unavailable
 from loki_py.model.batch import EntryBatch
 from loki_py.model.group_batch import GroupBatch
@@ -58,11 +58,11 @@ need the GIL, and have to wait while this thread has it."""
 PENDING_MAX = 100
 """Maximum samples queued for the thread; further samples are dropped."""
 
-FORGET_EVERY_NS = 60_000_000_000
-PERSIST_NS = 15 * 60_000_000_000
+FORGET_EVERY_NS = MINUTE_NS
+PERSIST_NS = 15 * MINUTE_NS
 """How often counts are stored."""
 
-LOCAL_SAVE_NS = 60_000_000_000
+LOCAL_SAVE_NS = MINUTE_NS
 """How often counts are written to the local disk."""
 
 PERSIST_SAMPLES = SAMPLES_MAX // 2

@@ -24,7 +24,7 @@ from loki_py.base.runtime.clock import new_ulid
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.lru import Lru
 from loki_py.base.runtime.threads import ThreadPool
-from loki_py.config.units import DAY_NS
+from loki_py.base.time_units import DAY_NS
 from loki_py.errors import (
     CorruptData,
     LimitExceeded,

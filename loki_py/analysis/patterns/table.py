@@ -11,14 +11,15 @@ from collections.abc import Sequence
 
 from loki_py.analysis.patterns.drain import Drain, LineCluster
 from loki_py.analysis.patterns.tokens import tokens_of
+from loki_py.base.time_units import HOUR_NS, MINUTE_NS
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Conditions, selects
 from loki_py.model.pattern_rows import SPAN_NS, PatternRows, RowsBuilder
 
-RETAINED_NS = 3 * 3_600 * 1_000_000_000
+RETAINED_NS = 3 * HOUR_NS
 """How long a pattern is remembered after its last line."""
 
-IDLE_NS = 30 * 60 * 1_000_000_000
+IDLE_NS = 30 * MINUTE_NS
 """How long the patterns of a stream and level are remembered after its last line, if
 their counts are stored. Most such streams belong to pods that are gone."""
 

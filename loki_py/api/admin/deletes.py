@@ -13,12 +13,12 @@ from loki_py.api.http.parameters import LogQl, parse_time
 from loki_py.api.http.requests import LokiRequest, parameters_of
 from loki_py.api.query.encode import encode_json
 from loki_py.api.route import LokiRoute
-from loki_py.config.units import NS_PER_S, parse_duration_ns
+from loki_py.base.time_units import NS_PER_MS, NS_PER_S
+from loki_py.config.units import parse_duration_ns
 from loki_py.deletion.requests import ListedRequest, deleting_query, has_filter
 from loki_py.errors import RequestRejected, ValidationFailed
 from loki_py.logql.literals import print_go_duration
 
-_NS_PER_MS = 1_000_000
 _SECONDS = re.compile(r"[0-9]{10}")
 _INTERVAL = re.compile(r"(?:(\d{1,9})h)?(?:(\d{1,9})m)?(?:(\d{1,9})s)?", re.ASCII)
 _ID_HEADER = "X-Delete-Request-ID"
@@ -172,5 +172,5 @@ def _shown(each: ListedRequest) -> dict[str, object]:
 
 def _seconds(time_ns: int) -> float:
     """Return unix seconds with millisecond precision; whole seconds are an int."""
-    whole, ms = divmod(time_ns // _NS_PER_MS, 1_000)
+    whole, ms = divmod(time_ns // NS_PER_MS, 1_000)
     return whole + ms / 1_000 if ms else whole

@@ -13,6 +13,7 @@ from typing import Any, Protocol
 import msgspec
 
 from loki_py.api.http.pages import page_of
+from loki_py.base.time_units import NS_PER_MS
 from loki_py.cluster.status.overview import Overview
 from loki_py.config.units import print_duration, print_time
 from loki_py.errors import ValidationFailed
@@ -21,7 +22,6 @@ from loki_py.ring.status import ClusterStatus
 from loki_py.ring.tokens import shares_of
 
 UNHEALTHY = "UNHEALTHY"
-_NS_PER_MS = 1_000_000
 _FORGET = (
     "<p><b>Forget</b> removes an instance that is permanently gone and has lost its"
     " disk. The other ingesters then flush, and queries no longer wait for it. A"
@@ -83,7 +83,7 @@ def _members_of(ring: RingDesc, heartbeat_ns_max: int) -> Iterator[dict[str, Any
             "registered_timestamp": print_time(instance.registered_ns),
             "zone": instance.zone,
             "tokens": instance.tokens,
-            "heartbeat_age_ms": (ring.as_of_ns - instance.seen_ns) // _NS_PER_MS,
+            "heartbeat_age_ms": (ring.as_of_ns - instance.seen_ns) // NS_PER_MS,
             "ownership": round(shares[name], 6),
             "disk": instance.disk_id,
             "version": instance.release,
@@ -110,7 +110,7 @@ _COLUMNS: Mapping[str, Callable[[dict[str, Any]], str]] = {
     "Address": itemgetter("address"),
     "Version": itemgetter("version"),
     "Registered": itemgetter("registered_timestamp"),
-    "Heartbeat age": lambda each: print_duration(each["heartbeat_age_ms"] * _NS_PER_MS),
+    "Heartbeat age": lambda each: print_duration(each["heartbeat_age_ms"] * NS_PER_MS),
     "Tokens": lambda each: str(len(each["tokens"])),
     "Share": lambda each: f"{each['ownership']:.2%}",
 }

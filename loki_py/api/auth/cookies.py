@@ -8,11 +8,12 @@ import re
 from collections.abc import Iterator
 
 from loki_py.api.auth.tenants import RawHeaders, only_value
+from loki_py.base.time_units import DAY_S
 
 NAME = "__Host-loki_py"
 """The cookie's name; its `__Host-` prefix makes browsers restrict it to this host."""
 
-MAX_AGE_S = 30 * 86_400
+MAX_AGE_S = 30 * DAY_S
 """How long a browser keeps a token unless its user logs out."""
 
 TOKEN_CHARS_MAX = 4_000

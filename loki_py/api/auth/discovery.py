@@ -23,8 +23,8 @@ from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.lru import Lru
 from loki_py.base.runtime.reloading import Contents, ReloadStatus, read_settled
 from loki_py.base.runtime.tasks import TaskService, in_own_thread
+from loki_py.base.time_units import NS_PER_S
 from loki_py.config.security_schema import IssuerConfig, check_secure_url
-from loki_py.config.units import NS_PER_S
 from loki_py.errors import AccessDenied, ConfigInvalid
 
 FETCH_S_MAX = 10.0

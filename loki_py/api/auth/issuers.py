@@ -12,8 +12,8 @@ from loki_py.api.auth.keys import ALGORITHMS, Key, KeyFile, keys_for
 from loki_py.api.auth.rights import Principal
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.lru import Lru
+from loki_py.base.time_units import NS_PER_S
 from loki_py.config.security_schema import IssuerConfig
-from loki_py.config.units import NS_PER_S
 from loki_py.errors import AccessDenied
 
 TOKENS_CACHED_MAX = 10_000

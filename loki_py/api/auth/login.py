@@ -23,8 +23,8 @@ from loki_py.api.auth.sessions import SESSION, Sessions, Signer
 from loki_py.api.auth.userinfo import UserInfo
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
+from loki_py.base.time_units import NS_PER_S
 from loki_py.config.security_schema import LoginConfig
-from loki_py.config.units import NS_PER_S
 from loki_py.errors import AccessDenied, ValidationFailed
 
 if TYPE_CHECKING:

@@ -10,7 +10,7 @@ from typing import TypeAlias
 
 from starlette.exceptions import HTTPException
 
-from loki_py.config.units import NS_PER_S
+from loki_py.base.time_units import NS_PER_S
 from loki_py.errors import (
     AccessDenied,
     ClientGone,

@@ -16,13 +16,14 @@ from fastapi import Depends, Query
 from pydantic import BeforeValidator, WithJsonSchema
 
 from loki_py.api.http.requests import LokiRequest
-from loki_py.config.units import NS_PER_S, unix_ns_of
+from loki_py.base.time_units import HOUR_NS, NS_PER_MS, NS_PER_S
+from loki_py.config.units import unix_ns_of
 from loki_py.errors import ValidationFailed
 from loki_py.logql.literals import TextInvalid, parse_prometheus_duration
 from loki_py.model.labels import quote
 
 LIMIT_DEFAULT = 100
-SINCE_DEFAULT_NS = 3_600 * NS_PER_S
+SINCE_DEFAULT_NS = HOUR_NS
 POINTS_MAX = 11_000
 
 INT64_MAX = (1 << 63) - 1
@@ -63,7 +64,7 @@ def parse_time(text: str, *, default_ns: int) -> int:
         if not math.isfinite(seconds):
             return INT64_MAX if seconds > 0 else INT64_MIN
         fraction, whole = math.modf(seconds)
-        return _clamped(int(whole) * NS_PER_S + round(fraction * 1_000) * 1_000_000)
+        return _clamped(int(whole) * NS_PER_S + round(fraction * 1_000) * NS_PER_MS)
     if _INTEGER.fullmatch(text):
         number = _int64_of(text, "strconv.ParseInt")
         return _clamped(number * NS_PER_S) if len(text) <= 10 else number

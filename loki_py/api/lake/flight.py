@@ -33,10 +33,11 @@ from loki_py.base.encoding.expansion import Expansion
 from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.base.runtime.logs import Throttle, logger_of
 from loki_py.base.runtime.scheduler import Job
+from loki_py.base.time_units import NS_PER_MS, NS_PER_S
 from loki_py.cluster.transport.grpc_names import METADATA_OPTION, host_port
 from loki_py.config.certificates import ServerCertificates
 from loki_py.config.schema import ServerConfig
-from loki_py.config.units import NS_PER_S, print_time
+from loki_py.config.units import print_time
 from loki_py.distributor.service import Distributor
 from loki_py.errors import ClientGone, NotReady, RequestRejected, ValidationFailed
 from loki_py.logql import ast
@@ -87,7 +88,7 @@ class _Ticket(msgspec.Struct, forbid_unknown_fields=True):
     query: str
     start: _Ns
     end: _Ns
-    step: Annotated[int, msgspec.Meta(ge=1_000_000, le=1 << 62)] = 60 * NS_PER_S
+    step: Annotated[int, msgspec.Meta(ge=NS_PER_MS, le=1 << 62)] = 60 * NS_PER_S
     columns: _Names | None = None
 
 

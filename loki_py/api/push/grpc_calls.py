@@ -20,7 +20,7 @@ from loki_py.api.push.handler import (
     note_failure,
 )
 from loki_py.base.runtime.logs import Throttle
-from loki_py.config.units import NS_PER_S
+from loki_py.base.time_units import NS_PER_S
 from loki_py.errors import (
     IngestionRateExceeded,
     RequestRejected,

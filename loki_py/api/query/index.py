@@ -32,7 +32,7 @@ from loki_py.api.query.encode import with_warnings
 from loki_py.api.query.labels import Name
 from loki_py.api.query.stats import stats_of
 from loki_py.api.route import GET_POST, LokiRoute
-from loki_py.config.units import NS_PER_S
+from loki_py.base.time_units import NS_PER_S
 from loki_py.errors import ValidationFailed
 from loki_py.querier.metadata.detected_fields import DetectedField
 from loki_py.querier.metadata.service import FieldsRequest, VolumeRequest

@@ -10,6 +10,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from loki_py.base.kernels.sandbox import Output, run
+from loki_py.base.time_units import NS_PER_MS
 from loki_py.model.batch import bytes_of, offsets_of, value_bytes_of
 from loki_py.model.results import Floats, Indices, Matrix
 
@@ -81,7 +82,7 @@ def text_of(value: float) -> str:
 
 def seconds_of(timestamp_ns: Indices) -> list[int | float]:
     """Return unix seconds with millisecond precision; whole seconds are ints."""
-    ms = timestamp_ns // 1_000_000
+    ms = timestamp_ns // NS_PER_MS
     if not np.any(ms % 1_000):
         whole: list[int | float] = (ms // 1_000).tolist()
         return whole

@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from loki_py.base.time_units import NS_PER_S
 from loki_py.logql.printer import print_matchers
 from loki_py.model.label_policy import matchers_in
 from loki_py.querier.plan.explain import LeafPlan
@@ -162,7 +163,7 @@ def _summary_of(cost: QueryCost) -> dict[str, int | float]:
     read = cost.read
     total_bytes = read.head_bytes + read.block_bytes + read.metadata_bytes
     total_rows = read.head_rows + read.block_rows
-    exec_s = cost.exec_ns / 1e9
+    exec_s = cost.exec_ns / NS_PER_S
     estimated = (
         {"estimatedQueryBytes": cost.bytes_estimated} if cost.bytes_estimated else {}
     )
@@ -172,7 +173,7 @@ def _summary_of(cost: QueryCost) -> dict[str, int | float]:
         "totalBytesProcessed": total_bytes,
         "totalLinesProcessed": total_rows,
         "execTime": exec_s,
-        "queueTime": cost.queue_ns / 1e9,
+        "queueTime": cost.queue_ns / NS_PER_S,
         "subqueries": 0,
         "totalEntriesReturned": cost.rows_returned,
         "splits": cost.subqueries_count,

@@ -7,7 +7,7 @@ from prometheus_client import CollectorRegistry
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import Throttle, logger_of
 from loki_py.base.runtime.metrics import Metrics
-from loki_py.config.units import MINUTE_NS
+from loki_py.base.time_units import MINUTE_NS
 
 _log = logger_of("syslog")
 

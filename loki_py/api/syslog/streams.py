@@ -4,7 +4,7 @@ from collections import OrderedDict
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from loki_py.config.units import HOUR_NS
+from loki_py.base.time_units import HOUR_NS
 from loki_py.model.labels import LabelSet
 
 NO_PROGRAM, OVERFLOW = "syslog", "syslog_overflow"

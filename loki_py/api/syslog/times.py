@@ -5,8 +5,8 @@ from datetime import tzinfo
 import numpy as np
 import pyarrow.compute as pc
 
+from loki_py.base.time_units import NS_PER_S
 from loki_py.config.limits import Limits
-from loki_py.config.units import NS_PER_S
 from loki_py.importing.times.names import ZONE_ABBREVIATIONS, zone_named
 from loki_py.importing.times.stamps import OFFSET_STEP_S
 from loki_py.importing.times.zones import offsets_at

@@ -8,10 +8,10 @@ from functools import partial
 from loki_py.api.syslog.entries import Entries, SyslogDecoder
 from loki_py.api.syslog.metrics import SyslogMetrics
 from loki_py.base.runtime.tasks import backoff_s
+from loki_py.base.time_units import NS_PER_S
 from loki_py.cluster.protocols import PER_STREAM_RATE_LIMIT
 from loki_py.config.limits import Limits, Overrides
 from loki_py.config.schema import Config
-from loki_py.config.units import NS_PER_S
 from loki_py.distributor.sender import Origin
 from loki_py.distributor.service import Distributor
 from loki_py.errors import IngestionRateExceeded, RequestRejected, Unavailable

@@ -1,5 +1,7 @@
 """ULIDs: unique ids that sort by the time at which they were made."""
 
+from loki_py.base.time_units import NS_PER_MS
+
 ULID_RANDOM_BYTES = 10
 _ULID_CHARS = 26
 _ULID_TIME_CHARS = 10
@@ -13,8 +15,8 @@ def ulid_of(now_ns: int, random: bytes) -> str:
     Source: the ULID specification.
     """
     assert len(random) == ULID_RANDOM_BYTES
-    assert 0 <= now_ns // 1_000_000 < 1 << 48
-    number = (now_ns // 1_000_000) << 80 | int.from_bytes(random, "big")
+    assert 0 <= now_ns // NS_PER_MS < 1 << 48
+    number = (now_ns // NS_PER_MS) << 80 | int.from_bytes(random, "big")
     places = range(5 * (_ULID_CHARS - 1), -1, -5)
     return "".join(_CROCKFORD[number >> place & 31] for place in places)
 
@@ -24,4 +26,4 @@ def created_ns_of(ulid: str) -> int:
     number = 0
     for char in ulid[:_ULID_TIME_CHARS]:
         number = number << 5 | _CROCKFORD.index(char)
-    return number * 1_000_000
+    return number * NS_PER_MS

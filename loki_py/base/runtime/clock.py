@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from loki_py.base.encoding.ulid import ULID_RANDOM_BYTES, created_ns_of, ulid_of
+from loki_py.base.time_units import NS_PER_MS
 
 
 class Clock(Protocol):
@@ -50,5 +51,5 @@ def new_ulid(now_ns: int, *, after: str = "") -> str:
     the clock has jumped back.
     """
     if after:
-        now_ns = max(now_ns, created_ns_of(after.rpartition("/")[2]) + 1_000_000)
+        now_ns = max(now_ns, created_ns_of(after.rpartition("/")[2]) + NS_PER_MS)
     return ulid_of(now_ns, os.urandom(ULID_RANDOM_BYTES))

@@ -10,6 +10,8 @@ from typing import Any, Literal
 import structlog
 from structlog.typing import EventDict, Processor
 
+from loki_py.base.time_units import NS_PER_S
+
 LEVELS = {
     "debug": logging.DEBUG,
     "info": logging.INFO,
@@ -105,7 +107,7 @@ class Throttle:
     log lines.
     """
 
-    period_ns: int = 1_000_000_000
+    period_ns: int = NS_PER_S
     _next_ns: int = 0
     _dropped: int = 0
 

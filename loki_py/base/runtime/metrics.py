@@ -23,6 +23,7 @@ from prometheus_client.registry import Collector
 from loki_py.base.runtime.caches import CACHES, SizedCache
 from loki_py.base.runtime.logs import LogLevel
 from loki_py.base.runtime.lru import Lru
+from loki_py.base.time_units import NS_PER_S
 
 TENANTS_MAX = 10_000
 """Only this many of the most recently active tenants have their own series."""
@@ -182,4 +183,4 @@ class RequestMetrics:
                 that the number of label sets stays bounded.
         """
         child = self._durations_of(method, route, status, "false")
-        child.observe(duration_ns / 1e9)
+        child.observe(duration_ns / NS_PER_S)

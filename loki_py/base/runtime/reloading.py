@@ -14,6 +14,7 @@ from prometheus_client import CollectorRegistry
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.metrics import Metrics
 from loki_py.base.runtime.tasks import TaskService, in_own_thread
+from loki_py.base.time_units import NS_PER_S
 from loki_py.errors import ConfigInvalid
 
 SETTLE_S = 1.0
@@ -137,7 +138,7 @@ class Reloader(TaskService):
         status: ReloadStatus,
     ) -> None:
         self._loads, self._status = loads, status
-        self._period_s = period_ns / 1e9
+        self._period_s = period_ns / NS_PER_S
 
     async def start(self) -> None:
         for what in self._loads:

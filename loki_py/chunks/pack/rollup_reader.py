@@ -12,10 +12,9 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
+from loki_py.base.time_units import HOUR_NS, MINUTE_NS
 from loki_py.chunks.pack.footer import RollupBlock
 from loki_py.chunks.pack.rollups import (
-    HOUR_NS,
-    MINUTE_NS,
     Kinds,
     RollupColumns,
     RollupTable,

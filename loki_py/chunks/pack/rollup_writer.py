@@ -10,16 +10,9 @@ import numpy.typing as npt
 import pyarrow as pa
 
 from loki_py.base.encoding.writer_options import ipc_options
+from loki_py.base.time_units import HOUR_NS, MINUTE_NS
 from loki_py.chunks.pack.footer import RollupBlock
-from loki_py.chunks.pack.rollups import (
-    HOUR_NS,
-    MINUTE_NS,
-    SUMS,
-    Kinds,
-    dense_ids,
-    narrowed,
-    slots_of,
-)
+from loki_py.chunks.pack.rollups import SUMS, Kinds, dense_ids, narrowed, slots_of
 from loki_py.model.batch import EntryBatch, Rows
 from loki_py.model.rollups import ROLLUP_NAMES
 

@@ -24,9 +24,6 @@ from loki_py.errors import CorruptData
 from loki_py.model.batch import Rows
 from loki_py.model.rollups import ROLLUP_NAMES
 
-MINUTE_NS = 60_000_000_000
-HOUR_NS = 60 * MINUTE_NS
-
 SUMS = ("entries", "line_bytes", "metadata_bytes")
 _TABLE_BYTES, _KIND_BYTES = 2_048, 64
 _FIRST_NS, _LAST_NS = -(1 << 63), (1 << 63) - 1

@@ -5,6 +5,7 @@ from typing import Annotated
 
 import typer
 
+from loki_py.base.time_units import NS_PER_S
 from loki_py.cli.admin.inspect_commands import print_rows
 from loki_py.cli.connection import Connection
 from loki_py.cli.options import From, TimeOptions, Timezone, To, group_of, option
@@ -28,9 +29,9 @@ def create(
     if not since and not start:
         raise typer.BadParameter("--from or --since is required")
     start_ns, end_ns = TimeOptions(since, start, timezone, end).bounds()
-    request = [("query", query), ("start", str(start_ns // 10**9))]
+    request = [("query", query), ("start", str(start_ns // NS_PER_S))]
     if end:
-        request.append(("end", str(end_ns // 10**9)))
+        request.append(("end", str(end_ns // NS_PER_S)))
     if max_interval:
         request.append(("max_interval", max_interval))
     connection.client().request("POST", path_of(PATH, request))
@@ -45,7 +46,7 @@ def list_requests(*, connection: Connection) -> None:
             "id": each["request_id"],
             "status": each["status"],
             **{
-                name: print_time(int(each[name] * 10**9))
+                name: print_time(int(each[name] * NS_PER_S))
                 for name in ("created_at", "start_time", "end_time")
             },
             "query": each["query"],

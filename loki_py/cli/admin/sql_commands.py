@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
+from loki_py.base.time_units import NS_PER_S
 from loki_py.cli.admin.index_commands import (
     Assignments,
     BucketUrl,
@@ -99,7 +100,7 @@ def _warn_of_unflushed(table: "LakeTable", *, has_unflushed: bool | None) -> Non
 
 
 def _time_of(timestamp_ns: int) -> str:
-    return datetime.fromtimestamp(timestamp_ns // 1_000_000_000, UTC).isoformat()
+    return datetime.fromtimestamp(timestamp_ns // NS_PER_S, UTC).isoformat()
 
 
 def _warn_of_gaps(table: "LakeTable") -> None:

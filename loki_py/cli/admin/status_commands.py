@@ -8,6 +8,7 @@ from typing import Annotated, Any, TypeAlias
 
 import typer
 
+from loki_py.base.time_units import NS_PER_S
 from loki_py.cli.connection import Connection
 from loki_py.cli.options import option
 from loki_py.cli.terminal import inert_row, say, shown_json
@@ -174,7 +175,7 @@ def _ingester_row(ingester: Json) -> dict[str, str]:
 
 
 def _time_of(time_ns: int) -> str:
-    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time_ns // 10**9))
+    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time_ns // NS_PER_S))
 
 
 def _member_row(member: Json) -> dict[str, str]:

@@ -18,6 +18,7 @@ from typing import Annotated, BinaryIO
 import typer
 
 from loki_py.base.encoding.text import in_utf8
+from loki_py.base.time_units import NS_PER_S
 from loki_py.cli.connection import Connection
 from loki_py.cli.options import (
     Labels,
@@ -97,7 +98,7 @@ class LineClock:
     def _parse(self, text: str, now_ns: int) -> int:
         if not self.time_format:
             return parse_timestamp(text, zone=self.zone)
-        layout, year = self.time_format, time.gmtime(now_ns // 1_000_000_000).tm_year
+        layout, year = self.time_format, time.gmtime(now_ns // NS_PER_S).tm_year
         when = None
         if not _YEAR.search(layout):
             # Add the year before parsing; strptime's default year has no February 29.

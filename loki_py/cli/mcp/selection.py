@@ -7,9 +7,10 @@ from typing import Annotated
 
 from pydantic import Field
 
+from loki_py.base.time_units import NS_PER_MS, NS_PER_S
 from loki_py.cli.times import parse_timestamp
 from loki_py.client.client import ALL
-from loki_py.config.units import NS_PER_S, parse_duration_ns
+from loki_py.config.units import parse_duration_ns
 from loki_py.errors import ValidationFailed
 from loki_py.logql import ast
 from loki_py.logql.parser import parse
@@ -19,8 +20,6 @@ from loki_py.model.levels import DETECTED_LEVEL, ERROR_LEVELS
 from loki_py.model.matchers import Matcher, MatchType, literal_regex
 
 ONLY_ERRORS = f"| {DETECTED_LEVEL}=~{quote(ERROR_LEVELS)}"
-
-_MS_NS = 1_000_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,4 +90,4 @@ def _time_of(text: str, *, before_ns: int) -> int:
         raise ValidationFailed(
             f"expected a time such as 2026-01-31T10:00:00Z or 15m, not {text!r}"
         ) from None
-    return time_ns // _MS_NS * _MS_NS
+    return time_ns // NS_PER_MS * NS_PER_MS

@@ -7,6 +7,7 @@ from typing import Annotated, Any
 
 from pydantic import Field
 
+from loki_py.base.time_units import NS_PER_MS
 from loki_py.cli.mcp.results import TEXT_BYTES_MAX, Result, shortened
 from loki_py.cli.mcp.selection import ONLY_ERRORS, Selection
 from loki_py.client import Client, Entry
@@ -158,7 +159,7 @@ def _totals(
     client: Client, chosen: Selection, stages: str, by: str, warnings: list[str]
 ) -> Counter[str]:
     """Count the lines of the most frequent values of a label."""
-    length_ms = (chosen.end_ns - chosen.start_ns) // 1_000_000
+    length_ms = (chosen.end_ns - chosen.start_ns) // NS_PER_MS
     by, copy = writable_label(by)
     pipeline = f"{chosen.query} {stages} {copy} {_DROP_ERRORS}"
     lines = f"count_over_time({pipeline} [{length_ms}ms])"

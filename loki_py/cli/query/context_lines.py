@@ -9,6 +9,7 @@ from typing import Annotated
 
 import typer
 
+from loki_py.base.time_units import HOUR_NS
 from loki_py.cli.options import option
 from loki_py.cli.query.printing import (
     EntryStyle,
@@ -24,9 +25,8 @@ from loki_py.cli.terminal import say
 from loki_py.client.answers import WrongKind
 from loki_py.client.connection import Connections
 from loki_py.client.paging import Page, fetch_page, pages
-from loki_py.config.units import NS_PER_S
 
-RANGE_NS = 3_600 * NS_PER_S
+RANGE_NS = HOUR_NS
 """How far before and after a match to search for context lines."""
 
 LINES_MAX = 1_000

@@ -20,10 +20,11 @@ from typing import Annotated, TextIO
 
 import typer
 
+from loki_py.base.time_units import NS_PER_S
 from loki_py.cli.options import option, usage_errors
 from loki_py.cli.query.printing import lines_of, rows_of
 from loki_py.cli.query.runner import IsMetric, QueryRunner, RangeQuery, print_lines
-from loki_py.config.units import NS_PER_S, parse_duration_ns
+from loki_py.config.units import parse_duration_ns
 from loki_py.errors import LokiError
 
 _part_option = partial(option, rich_help_panel="Long results in parts")

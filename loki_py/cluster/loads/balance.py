@@ -13,7 +13,7 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from loki_py.config.units import MINUTE_NS, NS_PER_S
+from loki_py.base.time_units import MINUTE_NS, NS_PER_S
 from loki_py.ring.desc import TOKEN_END
 from loki_py.ring.lookup import ReplicaTable
 

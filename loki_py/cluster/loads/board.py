@@ -10,7 +10,7 @@ import math
 from collections import Counter
 from collections.abc import Mapping
 
-from loki_py.config.units import MINUTE_NS, NS_PER_S
+from loki_py.base.time_units import MINUTE_NS, NS_PER_S
 from loki_py.wire.messages import LoadReport, LoadTotals
 
 SET_RATE_BYTES_MAX, SET_STREAMS = 8 << 20, 10_000

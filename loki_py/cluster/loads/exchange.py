@@ -24,11 +24,11 @@ from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.metrics import Metrics
 from loki_py.base.runtime.tasks import TaskService
+from loki_py.base.time_units import NS_PER_S
 from loki_py.cluster.loads.balance import Balancer
 from loki_py.cluster.loads.state import AutomaticShards, OwnLoad
 from loki_py.cluster.protocols import RateShare
 from loki_py.config.limits import Limits, Overrides
-from loki_py.config.units import NS_PER_S
 from loki_py.errors import LokiError
 from loki_py.ring.desc import InstanceDesc
 from loki_py.ring.lookup import ReplicaTable

@@ -2,7 +2,7 @@
 
 from collections import Counter
 
-from loki_py.config.units import NS_PER_S
+from loki_py.base.time_units import NS_PER_S
 
 RATE_BYTES_MIN = 1
 """A tenant whose rate has fallen below this is forgotten."""

@@ -16,7 +16,7 @@ from loki_py.base.encoding.ulid import created_ns_of
 from loki_py.base.runtime.clock import Clock, new_ulid
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import TaskService, backoff_s, in_own_thread
-from loki_py.config.units import NS_PER_S
+from loki_py.base.time_units import NS_PER_S
 from loki_py.errors import LokiError, Unavailable, ValidationFailed
 from loki_py.ring.kv.abc import KvStore, RevisionConflict
 from loki_py.ring.kv.notifications import Notifications

@@ -22,6 +22,7 @@ from zlib import crc32
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.lru import Lru
+from loki_py.base.time_units import NS_PER_S
 from loki_py.cluster.protocols import (
     InstanceLost,
     PatternsInMemory,
@@ -50,7 +51,7 @@ from loki_py.scan.versions import joined_changes
 TENANTS_MAX = 10_000
 """Maximum number of tenants remembered as having flushed data in a hot tier."""
 
-SUSPECT_NS = 10_000_000_000
+SUSPECT_NS = 10 * NS_PER_S
 """How long an instance that was lost during a query is left out, if possible."""
 
 

@@ -9,7 +9,7 @@ from typing import Any, Protocol
 from msgspec.structs import replace
 
 from loki_py.base.runtime.clock import Clock
-from loki_py.config.units import NS_PER_S
+from loki_py.base.time_units import NS_PER_S
 from loki_py.model.process_status import ProcessStatus
 from loki_py.wire import messages as wire
 from loki_py.wire.messages import encode_message

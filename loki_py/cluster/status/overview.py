@@ -5,8 +5,9 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
+from loki_py.base.time_units import NS_PER_S
 from loki_py.cluster.status.members import ListedMember
-from loki_py.config.units import NS_PER_S, print_duration
+from loki_py.config.units import print_duration
 from loki_py.model.problems import KINDS, Kind, Problem, in_order, listed
 from loki_py.model.process_status import CompactorStatus, DiskUsage, ProcessStatus
 from loki_py.ring.affected import Affected

@@ -9,9 +9,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from loki_py.base.runtime.tasks import TaskService
+from loki_py.base.time_units import NS_PER_S
 from loki_py.cluster.status.calls import RELAY_NS, OwnProcess
 from loki_py.cluster.status.service import Ask
-from loki_py.config.units import NS_PER_S
 from loki_py.errors import LokiError
 from loki_py.model.process_status import ProcessStatus
 from loki_py.ring.desc import InstanceDesc

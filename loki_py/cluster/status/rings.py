@@ -7,8 +7,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from loki_py.base.runtime.clock import Clock
+from loki_py.base.time_units import HOUR_NS, NS_PER_S
 from loki_py.cluster.status.members import ListedMember, members_of
-from loki_py.config.units import HOUR_NS, NS_PER_S
 from loki_py.ring.heartbeats import Heartbeats
 from loki_py.ring.holders import DataRing
 from loki_py.ring.identity import OwnIdentity

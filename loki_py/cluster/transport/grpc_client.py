@@ -16,6 +16,7 @@ import msgspec
 
 from loki_py.base.runtime.tasks import Tasks
 from loki_py.base.runtime.tracebacks import drop_tracebacks
+from loki_py.base.time_units import NS_PER_S
 from loki_py.cluster.protocols import (
     CALLS,
     InstanceLost,
@@ -35,7 +36,6 @@ from loki_py.cluster.transport.tail_calls import (
     PolledSubscription,
 )
 from loki_py.config.grpc_schema import IngesterClientConfig
-from loki_py.config.units import NS_PER_S
 from loki_py.errors import BodyTooLarge, LokiError
 from loki_py.model.group_batch import GroupBatch
 from loki_py.model.label_policy import matchers_in, restrictions_in

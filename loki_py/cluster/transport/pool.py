@@ -15,6 +15,7 @@ import grpc
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.tasks import Tasks
+from loki_py.base.time_units import MINUTE_NS, NS_PER_S
 from loki_py.cluster.transport.grpc_client import (
     CallerIdentity,
     GrpcIngester,
@@ -23,14 +24,13 @@ from loki_py.cluster.transport.grpc_names import client_options
 from loki_py.cluster.transport.network import Network
 from loki_py.config.certificates import ClientFiles, read_client_files
 from loki_py.config.grpc_schema import IngesterClientConfig
-from loki_py.config.units import NS_PER_S
 from loki_py.ring.desc import InstanceDesc
 from loki_py.wire.label_cache import LabelCache
 
 CLIENTS_MAX = 1_000
 """Maximum number of clients; beyond it, the least recently used are closed."""
 
-IDLE_NS_MAX = 600_000_000_000
+IDLE_NS_MAX = 10 * MINUTE_NS
 """Clients that were not used for this long are closed."""
 
 CLOSE_S_MAX = 5.0

@@ -12,7 +12,7 @@ import numpy as np
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import TaskService, in_own_thread
-from loki_py.config.units import NS_PER_S
+from loki_py.base.time_units import NS_PER_S
 from loki_py.errors import LokiError
 from loki_py.importing.feeder.events import ObjectRef
 from loki_py.importing.feeder.ledger import DIGEST_CHARS, Ledger, receipt_of

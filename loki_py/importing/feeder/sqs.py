@@ -21,9 +21,9 @@ from loki_py.base.runtime.tasks import (
     in_own_thread,
     supervise,
 )
+from loki_py.base.time_units import NS_PER_S
 from loki_py.config.feeder_schema import FeederSqsConfig
 from loki_py.config.storage_schema import S3Config
-from loki_py.config.units import NS_PER_S
 from loki_py.errors import LokiError
 from loki_py.importing.buckets.s3 import aws_errors
 from loki_py.importing.feeder.service import Feeder

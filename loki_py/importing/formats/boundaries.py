@@ -5,7 +5,7 @@ from enum import IntEnum
 
 import numpy as np
 
-from loki_py.config.units import DAY_NS, HOUR_NS, MINUTE_NS
+from loki_py.base.time_units import DAY_NS, HOUR_NS, MINUTE_NS
 from loki_py.importing.formats.context import TIME_OPTIONS, FileContext
 from loki_py.importing.times.stamps import NO_TIME, Ints, Mask
 

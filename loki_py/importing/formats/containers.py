@@ -7,7 +7,7 @@ import msgspec
 import numpy as np
 import polars as pl
 
-from loki_py.config.units import NS_PER_S
+from loki_py.base.time_units import NS_PER_S
 from loki_py.importing.assembly import LABEL, LEVEL, METADATA
 from loki_py.importing.formats.context import NUMBER, FileContext, nullable
 from loki_py.importing.formats.levels import levels_of_priorities

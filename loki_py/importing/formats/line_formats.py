@@ -8,7 +8,7 @@ from itertools import chain
 import numpy as np
 import polars as pl
 
-from loki_py.config.units import DAY_NS, MINUTE_NS
+from loki_py.base.time_units import DAY_NS, MINUTE_NS
 from loki_py.importing.formats import containers, pushed_lines, w3c
 from loki_py.importing.formats.boundaries import Boundaries
 from loki_py.importing.formats.context import (

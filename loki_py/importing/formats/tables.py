@@ -12,6 +12,7 @@ from itertools import chain
 import numpy as np
 import polars as pl
 
+from loki_py.base.time_units import DAY_S
 from loki_py.importing.assembly import LEVEL, METADATA
 from loki_py.importing.formats.context import (
     NUMBER,
@@ -177,6 +178,6 @@ def _time_field_of(columns: Columns, file: FileContext) -> TimeField:
 def _as_text(table: pl.DataFrame, serial_dates: Sequence[str]) -> pl.DataFrame:
     """Return all columns but NUMBER as text; counts of days become times."""
     days = pl.col(serial_dates).str.replace(",", ".").cast(pl.Float64, strict=False)
-    seconds = ((days - _SERIAL_OF_1970) * 86_400).round().cast(pl.Int64, strict=False)
+    seconds = ((days - _SERIAL_OF_1970) * DAY_S).round().cast(pl.Int64, strict=False)
     dated = table.with_columns((seconds * 1_000).cast(pl.Datetime("ms")))
     return dated.drop(NUMBER).select(pl.all().cast(pl.String))

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 import numpy as np
 import polars as pl
 
+from loki_py.base.time_units import DAY_S, HOUR_S
 from loki_py.importing.formats.places import (
     ENDS_WITH_PREPOSITION,
     LOG_LINE,
@@ -19,8 +20,6 @@ from loki_py.importing.formats.places import (
 from loki_py.importing.times.formats import FORMATS, HINT, ISO, UNIX_TIME, TimeFormat
 from loki_py.importing.times.groups import formats_in
 from loki_py.importing.times.stamps import (
-    DAY_S,
-    HOUR_S,
     OFFSET_STEP_S,
     is_ordered,
     is_zone_offset,

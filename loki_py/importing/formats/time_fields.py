@@ -11,13 +11,12 @@ import numpy as np
 import numpy.typing as npt
 import polars as pl
 
+from loki_py.base.time_units import DAY_S, HOUR_S
 from loki_py.importing.formats.context import FileContext
 from loki_py.importing.options import Unreadable
 from loki_py.importing.times.file_times import FieldReader, format_of_field
 from loki_py.importing.times.formats import DATE_ONLY, TimeFormat
 from loki_py.importing.times.stamps import (
-    DAY_S,
-    HOUR_S,
     Ints,
     is_ordered,
     is_zone_offset,

@@ -5,18 +5,10 @@ from collections.abc import Mapping
 import numpy as np
 import polars as pl
 
-from loki_py.config.units import NS_PER_S
+from loki_py.base.time_units import DAY_S, HOUR_S, NS_PER_S
 from loki_py.importing.options import DateOrder
 from loki_py.importing.times.formats import TimeFormat
-from loki_py.importing.times.stamps import (
-    DAY_S,
-    HOUR_S,
-    NO_YEAR,
-    OFFSET_STEP_S,
-    Ints,
-    Mask,
-    days_of,
-)
+from loki_py.importing.times.stamps import NO_YEAR, OFFSET_STEP_S, Ints, Mask, days_of
 
 
 class OrderEvidence:

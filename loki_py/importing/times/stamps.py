@@ -22,7 +22,7 @@ import numpy as np
 import numpy.typing as npt
 import polars as pl
 
-from loki_py.config.units import NS_PER_S
+from loki_py.base.time_units import DAY_S, HOUR_S, NS_PER_S
 from loki_py.importing.options import DateOrder
 from loki_py.importing.times.formats import TimeFormat
 from loki_py.importing.times.groups import groups_of
@@ -35,7 +35,6 @@ NO_TIME = int(np.iinfo(np.int64).min)
 """Marks a row without a timestamp."""
 
 NO_YEAR = UNKNOWN_MONTH = -1
-HOUR_S, DAY_S = 3_600, 86_400
 
 OFFSET_STEP_S = 900
 """The offsets of zones, and the times at which they change, are multiples of this."""

@@ -7,13 +7,14 @@ from datetime import UTC, datetime, timedelta, timezone, tzinfo
 import numpy as np
 import polars as pl
 
+from loki_py.base.time_units import DAY_S
 from loki_py.importing.notes import Notes
 from loki_py.importing.times.names import (
     AMBIGUOUS_ZONES,
     ZONE_ABBREVIATIONS,
     zone_named,
 )
-from loki_py.importing.times.stamps import DAY_S, OFFSET_STEP_S, Ints, Mask
+from loki_py.importing.times.stamps import OFFSET_STEP_S, Ints, Mask
 
 _STEP_BACK_S = 600
 """If times within the hour that repeats in autumn go back by more than this, the clocks

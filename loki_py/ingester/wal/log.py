@@ -31,6 +31,7 @@ from typing import Literal, NamedTuple
 from loki_py.base.encoding.checksum import Buffer
 from loki_py.base.runtime.tasks import report_failure
 from loki_py.base.system.folders import make_folder
+from loki_py.base.time_units import MINUTE_NS, NS_PER_MS, NS_PER_S
 from loki_py.errors import DurabilityFailed, NotReady, Overloaded
 from loki_py.ingester.wal.records import WalRecord
 from loki_py.ingester.wal.segment import (
@@ -50,11 +51,11 @@ from loki_py.storage import journal
 
 Sync = Literal["always", "interval", "never"]
 
-RECENT_NS = 60_000_000_000
+RECENT_NS = MINUTE_NS
 """How long a failed write is reported; only a push shows that the disk works again."""
 
-RETRY_NS_MIN = 50_000_000
-RETRY_NS_MAX = 5_000_000_000
+RETRY_NS_MIN = 50 * NS_PER_MS
+RETRY_NS_MAX = 5 * NS_PER_S
 """The back-off after a disk failure; it doubles from the minimum to the maximum."""
 
 
@@ -72,7 +73,7 @@ class LogSettings:
 
     ingester: str
     sync: Sync = "always"
-    sync_interval_ns: int = 100_000_000
+    sync_interval_ns: int = 100 * NS_PER_MS
     queue_bytes_max: int = 64 << 20
 
 
@@ -157,7 +158,7 @@ class SegmentWriter:
         if not self._unsynced:
             return None
         due_ns = self._synced_ns + self._sync_interval_ns
-        return max(0, due_ns - self._monotonic_ns()) / 1e9
+        return max(0, due_ns - self._monotonic_ns()) / NS_PER_S
 
     def sync_acknowledged(self) -> None:
         """Sync the appends that were acknowledged without a sync.

@@ -7,12 +7,13 @@ splitting: the rewritten query drops them. These rules follow Loki's default set
 
 from dataclasses import replace
 
+from loki_py.base.time_units import HOUR_NS
 from loki_py.logql import ast
 from loki_py.logql.ast import RangeFunction, VectorFunction
 from loki_py.logql.stages.label_filter import names_of
 from loki_py.model.matchers import Matcher, MatchType
 
-SPLIT_RANGE_NS = 3_600 * 10**9
+SPLIT_RANGE_NS = HOUR_NS
 """The range length above which Loki splits an instant query."""
 
 _ADDITIVE = {

@@ -10,6 +10,7 @@ from typing import TypeAlias
 
 import numpy as np
 
+from loki_py.base.time_units import NS_PER_S
 from loki_py.logql.ast import RangeFunction, VectorFunction
 from loki_py.logql.exec.grid import Fields, Ints
 from loki_py.model.results import Floats
@@ -185,7 +186,7 @@ def _edge(*, last: bool) -> Reduction:
     """
 
     def begin(values: Floats, timestamp_ns: Ints, ranks: Floats) -> Fields:
-        seconds, nanos = np.divmod(timestamp_ns, 1_000_000_000)
+        seconds, nanos = np.divmod(timestamp_ns, NS_PER_S)
         times = seconds.astype(np.float64), nanos.astype(np.float64)
         return _ones(values), *times, ranks, values
 

@@ -11,6 +11,7 @@ import numpy as np
 import polars as pl
 
 from loki_py.base.runtime.checkpoints import checkpoint
+from loki_py.base.time_units import NS_PER_S
 from loki_py.errors import LimitExceeded
 from loki_py.logql import ast
 from loki_py.logql.ast import RangeFunction
@@ -289,7 +290,7 @@ class StateSummary(FoldingSummary):
 
     def _by_cell(self, block: SampleBlock) -> tuple[Ints, Valued]:
         cell, states = self._states_of(block)
-        function, range_s = self._function, self._windows.range_ns / 1e9
+        function, range_s = self._function, self._windows.range_ns / NS_PER_S
 
         def valued(runs: WindowRuns) -> tuple[WindowRuns, Floats]:
             own, lows, highs = _sliced(states, runs.lows, runs.highs)

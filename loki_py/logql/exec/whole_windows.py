@@ -6,6 +6,7 @@ These are pure NumPy functions; a window is a contiguous slice of the sorted sam
 import numpy as np
 
 from loki_py.base.runtime.checkpoints import checkpoint
+from loki_py.base.time_units import NS_PER_S
 from loki_py.logql.exec.grid import Ints
 from loki_py.logql.exec.reductions import COUNT
 from loki_py.model.results import Floats
@@ -156,10 +157,10 @@ def counter_rates(
     lows, last = runs[0], runs[1] - 1
     falls = np.where(values[1:] < values[:-1], values[:-1], 0.0)
     increase = values[last] - values[lows] + COUNT.of_runs((falls,), lows, last)[0]
-    sampled = (times_ns[last] - times_ns[lows]) / 1e9
+    sampled = (times_ns[last] - times_ns[lows]) / NS_PER_S
     gap = sampled / np.maximum(last - lows, 1)
-    to_start = (times_ns[lows] - (ends_ns - range_ns)) / 1e9
-    to_end = (ends_ns - times_ns[last]) / 1e9
+    to_start = (times_ns[lows] - (ends_ns - range_ns)) / NS_PER_S
+    to_end = (ends_ns - times_ns[last]) / NS_PER_S
     near = gap * _EXTRAPOLATION
     to_start = np.where(to_start < near, to_start, gap / 2)
     to_end = np.where(to_end < near, to_end, gap / 2)
@@ -167,5 +168,5 @@ def counter_rates(
     grows = (increase > 0) & (values[lows] >= 0)
     to_start = np.where(grows & (to_zero < to_start), to_zero, to_start)
     reach = sampled + to_start + to_end
-    rate = increase * (reach / sampled) / (range_ns / 1e9)
+    rate = increase * (reach / sampled) / (range_ns / NS_PER_S)
     return np.where(last > lows, rate, 0.0)

@@ -5,6 +5,7 @@ from collections.abc import Callable
 import numpy as np
 import polars as pl
 
+from loki_py.base.time_units import NS_PER_S
 from loki_py.logql.ast import Unwrap, UnwrapConversion
 from loki_py.logql.exec.frame import Frame, true_in
 from loki_py.logql.stages.conversions import (
@@ -21,7 +22,7 @@ SAMPLE_ERROR = "SampleExtractionErr"
 
 def _seconds_of(strings: pl.Series) -> Converted:
     converted = durations_ns_of(strings)
-    return Converted(converted.values / 1e9, converted.bad, converted.details)
+    return Converted(converted.values / NS_PER_S, converted.bad, converted.details)
 
 
 _CONVERSIONS: dict[UnwrapConversion | None, Callable[[pl.Series], Converted]] = {

@@ -7,6 +7,7 @@ other functions take it last.
 import json
 from datetime import UTC, tzinfo
 
+from loki_py.base.time_units import DAY_NS, NS_PER_MS, NS_PER_S
 from loki_py.logql.literals import TextInvalid
 from loki_py.logql.template import numbers, strings
 from loki_py.logql.template.bounds import INTERMEDIATE_BYTES_MAX, memory_of
@@ -14,7 +15,6 @@ from loki_py.logql.template.builtins import BUILTINS
 from loki_py.logql.template.errors import CallFailed
 from loki_py.logql.template.gotime import (
     LOCAL,
-    NS,
     ZERO_NS,
     GoTime,
     format_time,
@@ -30,7 +30,7 @@ JSON_DEPTH_MAX = 100
 _VALUE_BYTES = 64
 """The memory size of an empty list or a number, including its slot in a list."""
 
-_UNIX_SIZES = {5: 86_400 * NS, 10: NS, 13: 1_000_000, 16: 1_000, 19: 1}
+_UNIX_SIZES = {5: DAY_NS, 10: NS_PER_S, 13: NS_PER_MS, 16: 1_000, 19: 1}
 """The unit of a Unix timestamp in nanoseconds, keyed by its number of digits."""
 
 
@@ -83,7 +83,7 @@ def _date(layout: str, value: Value) -> str:
     if isinstance(value, GoTime):
         return format_time(GoTime(value.ns), layout)
     if isinstance(value, int):
-        return format_time(GoTime(value * NS), layout)
+        return format_time(GoTime(value * NS_PER_S), layout)
     raise CallFailed("date of a value that is not a time")
 
 
@@ -111,8 +111,8 @@ _TIME = {
         "sss", lambda layout, zone, text: _to_date(layout, text, zone_named(zone))
     ),
     "unixToTime": Signature("s", _unix_to_time),
-    "unixEpoch": Signature("t", lambda time: str(time.ns // NS)),
-    "unixEpochMillis": Signature("t", lambda time: str(time.ns // 1_000_000)),
+    "unixEpoch": Signature("t", lambda time: str(time.ns // NS_PER_S)),
+    "unixEpochMillis": Signature("t", lambda time: str(time.ns // NS_PER_MS)),
     "unixEpochNanos": Signature("t", lambda time: str(time.ns)),
 }
 

@@ -8,12 +8,12 @@ from functools import lru_cache
 from typing import TypeAlias
 from zoneinfo import ZoneInfo
 
-from loki_py.config.units import DAY_NS, unix_ns_of
+from loki_py.base.time_units import DAY_NS, NS_PER_S
+from loki_py.config.units import unix_ns_of
 from loki_py.logql.literals import TextInvalid
 from loki_py.logql.template.bounds import checked_size
 
-NS = 1_000_000_000
-ZERO_NS = -62_135_596_800 * NS
+ZERO_NS = -62_135_596_800 * NS_PER_S
 """The first instant of the year 1, Go's zero time."""
 
 LOCAL = timezone(timedelta(), "UTC")
@@ -53,7 +53,7 @@ class GoTime:
 
         Years outside 1 to 9999 are clamped to that range.
         """
-        seconds = self.ns // NS
+        seconds = self.ns // NS_PER_S
         try:
             when = _EPOCH + timedelta(seconds=seconds)
             if self.zone is LOCAL or self.zone is UTC:
@@ -96,7 +96,7 @@ def format_time(time: GoTime, layout: str) -> str:
 
     Raises: CallFailed if the result is too long.
     """
-    when, fraction_ns = time.when(), time.ns % NS
+    when, fraction_ns = time.when(), time.ns % NS_PER_S
     is_short = len(layout) <= _LAYOUT_CHARS_MAX
     elements = _compiled(layout) if is_short else _elements_of(layout)
     parts = [p if isinstance(p, str) else p(when, fraction_ns) for p in elements]

@@ -7,16 +7,10 @@ row to METHODS; its function gets the value first, then the arguments.
 from datetime import UTC, datetime, timedelta, tzinfo
 from zoneinfo import ZoneInfo
 
+from loki_py.base.time_units import HOUR_NS, NS_PER_MS, NS_PER_S
 from loki_py.config.units import unix_ns_of
 from loki_py.logql.literals import DURATION_NS_MAX
-from loki_py.logql.template.gotime import (
-    LOCAL,
-    MONTHS,
-    NS,
-    ZERO_NS,
-    GoTime,
-    format_time,
-)
+from loki_py.logql.template.gotime import LOCAL, MONTHS, ZERO_NS, GoTime, format_time
 from loki_py.logql.template.signatures import Signature
 from loki_py.logql.template.values import Duration, Location, Month, Value, Weekday
 
@@ -50,7 +44,7 @@ def _add_date(time: GoTime, years: int, months: int, days: int) -> GoTime:
     except (ValueError, OverflowError):
         return GoTime(ZERO_NS, UTC)
     moved = datetime.combine(day.date(), when.timetz())
-    return GoTime(unix_ns_of(moved) + time.ns % NS, time.zone)
+    return GoTime(unix_ns_of(moved) + time.ns % NS_PER_S, time.zone)
 
 
 def _rest(time: GoTime, unit: int) -> int:
@@ -77,7 +71,7 @@ def _go_string(time: GoTime) -> str:
     zone = f"time.{name}" if name in {"UTC", "Local"} else f'time.Location("{name}")'
     return (
         f"time.Date({at.year}, time.{MONTHS[at.month - 1]}, {at.day}, {at.hour}, "
-        f"{at.minute}, {at.second}, {time.ns % NS}, {zone})"
+        f"{at.minute}, {at.second}, {time.ns % NS_PER_S}, {zone})"
     )
 
 
@@ -124,7 +118,7 @@ _TIME = {
     "MarshalText": Signature("", _marshalled),
     "Minute": Signature("", lambda time: time.when().minute),
     "Month": Signature("", lambda time: Month(time.when().month)),
-    "Nanosecond": Signature("", lambda time: time.ns % NS),
+    "Nanosecond": Signature("", lambda time: time.ns % NS_PER_S),
     "Round": Signature("d", _round),
     "Second": Signature("", lambda time: time.when().second),
     "String": Signature("", str),
@@ -133,9 +127,9 @@ _TIME = {
         "d", lambda time, unit: GoTime(time.ns - _rest(time, unit), time.zone)
     ),
     "UTC": Signature("", lambda time: GoTime(time.ns, UTC)),
-    "Unix": Signature("", lambda time: time.ns // NS),
+    "Unix": Signature("", lambda time: time.ns // NS_PER_S),
     "UnixMicro": Signature("", lambda time: time.ns // 1_000),
-    "UnixMilli": Signature("", lambda time: time.ns // 1_000_000),
+    "UnixMilli": Signature("", lambda time: time.ns // NS_PER_MS),
     "UnixNano": Signature("", lambda time: time.ns),
     "Weekday": Signature("", lambda time: Weekday(time.when().isoweekday() % 7)),
     "Year": Signature("", lambda time: time.when().year),
@@ -147,13 +141,13 @@ _DURATION = {
     "Abs": Signature(
         "", lambda duration: Duration(min(abs(duration), DURATION_NS_MAX))
     ),
-    "Hours": Signature("", lambda duration: duration / (3600 * NS)),
+    "Hours": Signature("", lambda duration: duration / HOUR_NS),
     "Microseconds": Signature("", lambda duration: _whole(duration, 1_000)),
-    "Milliseconds": Signature("", lambda duration: _whole(duration, 1_000_000)),
-    "Minutes": Signature("", lambda duration: duration / (60 * NS)),
+    "Milliseconds": Signature("", lambda duration: _whole(duration, NS_PER_MS)),
+    "Minutes": Signature("", lambda duration: duration / (60 * NS_PER_S)),
     "Nanoseconds": Signature("", int),
     "Round": Signature("d", _rounded),
-    "Seconds": Signature("", lambda duration: duration / NS),
+    "Seconds": Signature("", lambda duration: duration / NS_PER_S),
     "String": Signature("", str),
     "Truncate": Signature("d", _truncated),
 }

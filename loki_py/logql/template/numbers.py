@@ -6,6 +6,7 @@ from collections.abc import Callable
 from decimal import ROUND_HALF_UP, Context, Decimal, Overflow
 from functools import reduce
 
+from loki_py.base.time_units import NS_PER_S
 from loki_py.logql.literals import (
     TextInvalid,
     parse_float,
@@ -156,6 +157,6 @@ FUNCTIONS = {
     "floor": Signature("a", lambda value: to_float(value) // 1.0),
     "round": Signature("ai*f", lambda value, *rest: rounded(to_float(value), *rest)),
     "bytes": Signature("s", parse_size),
-    "duration": Signature("s", lambda text: parse_go_duration(text) / 10**9),
-    "duration_seconds": Signature("s", lambda text: parse_go_duration(text) / 10**9),
+    "duration": Signature("s", lambda text: parse_go_duration(text) / NS_PER_S),
+    "duration_seconds": Signature("s", lambda text: parse_go_duration(text) / NS_PER_S),
 }

@@ -7,6 +7,7 @@ from itertools import groupby
 
 import numpy as np
 
+from loki_py.base.time_units import NS_PER_MS
 from loki_py.model.batch import EntryBatch, concat
 from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.rows import TaskRows, fetch_rows
@@ -16,7 +17,7 @@ from loki_py.querier.plan.tasks import AccessPath, ScanTask
 from loki_py.scan.fragments import FragmentGroup
 from loki_py.scan.spec import ReadStats
 
-BATCH_NS = 25_000_000
+BATCH_NS = 25 * NS_PER_MS
 """Target time to evaluate one batch: a query can stop only between batches."""
 
 BATCH_ROWS_MIN, BATCH_ROWS_MAX = 512, 100_000

@@ -10,9 +10,9 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from loki_py.base.runtime.clock import Clock
+from loki_py.base.time_units import NS_PER_MS, NS_PER_S
 from loki_py.cluster.protocols import WithWarnings
 from loki_py.config.limits import Overrides
-from loki_py.config.units import NS_PER_S
 from loki_py.errors import QueryInvalid, RequestRejected
 from loki_py.logql import ast
 from loki_py.logql.literals import TextInvalid, parse_float
@@ -42,7 +42,7 @@ from loki_py.querier.requests import (
 from loki_py.querier.service import LeafOutcome, Querier
 from loki_py.scan.spec import Columns, Scan
 
-SPLIT_GAP_NS = 1_000_000
+SPLIT_GAP_NS = NS_PER_MS
 """An interval's sample is timestamped this long before the next interval starts, as in
 Loki."""
 

@@ -19,7 +19,7 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from loki_py.chunks.pack.rollups import HOUR_NS
+from loki_py.base.time_units import HOUR_NS
 from loki_py.chunks.pack.schema import SERVICE
 from loki_py.chunks.pack.selection import PackSelection
 from loki_py.model.batch import Rows

@@ -21,6 +21,7 @@ from loki_py.base.runtime.caches import CACHES
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.lru import Lru
+from loki_py.base.time_units import DAY_NS, HOUR_NS, NS_PER_S
 from loki_py.errors import (
     CorruptData,
     LokiError,
@@ -45,11 +46,10 @@ from loki_py.storage.inventory import keys_of, problem_of, unindexed_entries
 
 T = TypeVar("T")
 
-INDEX_REFRESH_NS = 30_000_000_000
+INDEX_REFRESH_NS = 30 * NS_PER_S
 """How old a listing of index files may be. Ingesters retain flushed data for longer
 than this, so every entry is found in an ingester or in the index."""
 
-DAY_NS = 86_400_000_000_000
 AHEAD_NS = DAY_NS
 """A read also fetches the index files of days before its start, going back this long
 plus the time by which entries may be ahead of the clock. The margin is needed because
@@ -62,7 +62,7 @@ INDEX_FILES_SPARE_MAX = 1_000
 """Maximum number of old, unused index files in a tenant's table; beyond it, the table
 is rebuilt without them."""
 
-INDEX_IN_USE_NS = 3_600_000_000_000
+INDEX_IN_USE_NS = HOUR_NS
 """How long index files count as in use after a read has listed their days."""
 
 INDEX_BYTES_MAX = 512 * 1024 * 1024

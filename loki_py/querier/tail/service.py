@@ -16,9 +16,9 @@ from prometheus_client import CollectorRegistry
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.metrics import Metrics
+from loki_py.base.time_units import NS_PER_S
 from loki_py.cluster.protocols import EntryFeed
 from loki_py.config.limits import Overrides
-from loki_py.config.units import NS_PER_S
 from loki_py.errors import LokiError
 from loki_py.logql import ast
 from loki_py.logql.exec.tail_leaf import TailEntries, TailEvaluator
@@ -45,7 +45,7 @@ from loki_py.querier.tail.ticks import TICK_S
 QUICK_UPDATES_MAX = 2
 """A tail that is further behind evaluates its updates on a worker."""
 
-OVERLAP_NS = 30_000_000_000
+OVERLAP_NS = 30 * NS_PER_S
 """For this long after the backlog was read, new entries are checked against the backlog
 for duplicates."""
 

@@ -25,9 +25,9 @@ from typing import Any
 import grpc
 from aetcd import rpc
 
+from loki_py.base.time_units import NS_PER_S
 from loki_py.config.certificates import ClientFiles, read_client_files
 from loki_py.config.ring_schema import EtcdConfig
-from loki_py.config.units import NS_PER_S
 from loki_py.ring.kv.abc import (
     KvChange,
     KvEntry,

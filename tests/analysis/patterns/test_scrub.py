@@ -9,7 +9,7 @@ from test_pattern_service import Patterns, Refusing, S, lines
 from loki_py.analysis.patterns import store as store_module
 from loki_py.analysis.patterns.scrub import PatternScrubber
 from loki_py.analysis.patterns.store import encode_pattern_file, files_of
-from loki_py.config.units import DAY_NS
+from loki_py.base.time_units import DAY_NS
 from loki_py.errors import Unavailable, UnknownVersion
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType

@@ -20,11 +20,12 @@ from loki_py.app.security import security_of, security_warnings
 from loki_py.base.runtime.clock import SystemClock
 from loki_py.base.runtime.mirror import Mirror
 from loki_py.base.runtime.scheduler import Quotas
+from loki_py.base.time_units import HOUR_NS, MINUTE_NS
 from loki_py.cluster.proofs.ignored_tenants import IgnoredTenants
 from loki_py.cluster.protocols import PER_STREAM_RATE_LIMIT, Discard, PushResult
 from loki_py.config.limits import StaticOverrides
 from loki_py.config.loader import parse_config
-from loki_py.config.units import HOUR_NS, MINUTE_NS, print_time
+from loki_py.config.units import print_time
 from loki_py.distributor.metrics import DistributorMetrics
 from loki_py.distributor.service import Distributor
 from loki_py.errors import ConfigInvalid, LimitExceeded, NotReady, QuorumNotReached

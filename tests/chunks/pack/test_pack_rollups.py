@@ -9,10 +9,11 @@ from fakes.packs import released_packs, selection_of
 from fakes.sums import points_of
 from test_packs import opened, sorted_batch, written
 
+from loki_py.base.time_units import HOUR_NS, MINUTE_NS
 from loki_py.chunks.pack import rollup_writer
 from loki_py.chunks.pack.reader import row_read
 from loki_py.chunks.pack.rollup_reader import PackRollups, blocks_for, counted
-from loki_py.chunks.pack.rollups import HOUR_NS, MINUTE_NS, decoded_blocks
+from loki_py.chunks.pack.rollups import decoded_blocks
 from loki_py.chunks.pack.selection import PackChunks
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import plan_of

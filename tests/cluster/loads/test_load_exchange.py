@@ -8,12 +8,13 @@ from fakes.rings import joined
 from prometheus_client import CollectorRegistry
 
 from loki_py.base.runtime.clock import ManualClock
+from loki_py.base.time_units import NS_PER_S
 from loki_py.cluster.loads.board import SET_STREAMS, SHRINK_NS
 from loki_py.cluster.loads.exchange import TENANTS_MAX, LoadExchange
 from loki_py.cluster.loads.state import AutomaticShards, OwnLoad
 from loki_py.cluster.protocols import InstanceLost
 from loki_py.config.limits import Limits, StaticOverrides
-from loki_py.config.units import MIB, NS_PER_S
+from loki_py.config.units import MIB
 from loki_py.distributor.rate_limits import RateLimiter
 from loki_py.distributor.routing import Router
 from loki_py.errors import IngestionRateExceeded
