@@ -10,11 +10,11 @@ from loki_py.app import former_store, installation, volumes
 from loki_py.app.backup_update import VERSION, Manifest, Updated, update
 from loki_py.app.machine import LOCK_NAME, DataLock
 from loki_py.app.member_settings import is_clustered
+from loki_py.base.system.durable_files import write_durably
 from loki_py.base.system.folders import sync_folder
 from loki_py.config.schema import Config
 from loki_py.errors import ConfigInvalid, CorruptData, UnknownVersion
 from loki_py.ingester import disk_id
-from loki_py.ingester.blockstore import write_durably
 from loki_py.storage.backup import OBJECTS, Copied, finish_swap, remove_leftovers
 from loki_py.storage.documents import decode_versioned
 

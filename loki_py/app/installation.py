@@ -4,7 +4,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from loki_py.base.runtime.logs import logger_of
-from loki_py.ingester.blockstore import write_durably
+from loki_py.base.system.durable_files import write_durably
 from loki_py.ring.identity import id_of
 
 NAME = "installation"

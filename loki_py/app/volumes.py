@@ -12,10 +12,10 @@ from pathlib import Path
 from loki_py.app.member_settings import is_clustered
 from loki_py.base.encoding.ulid import ULID_PATTERN
 from loki_py.base.runtime.logs import logger_of
+from loki_py.base.system.durable_files import write_durably
 from loki_py.base.system.folders import make_folder, sync_folder
 from loki_py.config.schema import Config
 from loki_py.errors import ConfigInvalid
-from loki_py.ingester.blockstore import write_durably
 from loki_py.ingester.wal.segment_file import segment_numbers
 from loki_py.storage.backup import OBJECTS
 

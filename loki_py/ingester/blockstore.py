@@ -24,7 +24,7 @@ state are called on the event loop. Reading is safe from every thread.
 import asyncio
 import contextlib
 import shutil
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
@@ -33,10 +33,12 @@ import msgspec
 
 from loki_py.base.encoding.checksum import Buffer
 from loki_py.base.runtime.logs import logger_of
+from loki_py.base.system.durable_files import (
+    TEMPORARY_SUFFIX,
+    write_durably,
+)
 from loki_py.base.system.folders import make_folder, sync_folder
-from loki_py.base.system.linux import sync_data
 from loki_py.base.system.mapped_file import MappedFile
-from loki_py.base.system.paced_writes import write_paced
 from loki_py.chunks.block.format import BlockFileHeader
 from loki_py.chunks.block.reader import BlockFile
 from loki_py.errors import CorruptData, UnknownVersion
@@ -47,7 +49,6 @@ from loki_py.storage import journal
 BLOCKS_SUFFIX = ".blocks"
 FLUSHED_SUFFIX = ".flushed"
 DAMAGED_SUFFIX = ".damaged"
-TEMPORARY_SUFFIX = ".tmp"
 _GENERATION_DIGITS = 10
 
 MAPPED_BYTES_KEPT = 192 << 20
@@ -457,36 +458,3 @@ def open_file(path: Path) -> LocalFile:
     return LocalFile(
         file.header.generation, path, file, mapped.modified_ns, _map=mapped
     )
-
-
-def write_durably(
-    path: Path,
-    buffers: Iterable[Buffer],
-    *,
-    sync: Callable[[int], None] = sync_data,
-    sync_names: Callable[[Path], None] = sync_folder,
-) -> None:
-    """Write a file atomically and durably. Blocking.
-
-    If syncing the folder fails, a new file is removed. That removal is not durable
-    either, so after a crash the complete file may exist. A file that has replaced
-    another one is not removed.
-
-    Args:
-        sync: makes the bytes written so far durable.
-        sync_names: makes the names in a folder durable.
-
-    Raises: OSError.
-    """
-    unwanted = temporary = path.with_name(path.name + TEMPORARY_SUFFIX)
-    is_new = not path.exists()
-    try:
-        with temporary.open("wb") as opened:
-            write_paced(opened, buffers, sync=sync)
-        temporary.rename(path)
-        unwanted = path if is_new else temporary
-        sync_names(path.parent)
-    except BaseException:
-        with contextlib.suppress(OSError):
-            unwanted.unlink(missing_ok=True)
-        raise

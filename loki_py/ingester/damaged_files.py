@@ -14,6 +14,7 @@ from pathlib import Path
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
+from loki_py.base.system.durable_files import write_durably
 from loki_py.base.time_units import NS_PER_S
 from loki_py.errors import CorruptData, UnknownVersion
 from loki_py.ingester.blockstore import (
@@ -21,7 +22,6 @@ from loki_py.ingester.blockstore import (
     DAMAGED_SUFFIX,
     has_entries,
     open_file,
-    write_durably,
 )
 from loki_py.ingester.wal.replay import QUARANTINE_FOLDER, quarantined_copies
 

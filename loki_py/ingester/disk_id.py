@@ -13,8 +13,8 @@ from pathlib import Path
 
 from loki_py.base.encoding.ulid import ULID_PATTERN
 from loki_py.base.runtime.logs import logger_of
+from loki_py.base.system.durable_files import write_durably
 from loki_py.base.system.folders import make_folder
-from loki_py.ingester.blockstore import write_durably
 
 NAME = "disk-id"
 _CONTENT = re.compile(rf"({ULID_PATTERN}) (\d{{1,18}})\n".encode())

@@ -6,10 +6,10 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from loki_py.base.runtime.logs import logger_of
+from loki_py.base.system.durable_files import write_durably
 from loki_py.base.system.folders import make_folder, sync_folder
 from loki_py.errors import CorruptData
 from loki_py.ingester import disk_id
-from loki_py.ingester.blockstore import write_durably
 from loki_py.ring.history import History, decode_history, encode_history
 from loki_py.ring.holder_desc import holders_in
 

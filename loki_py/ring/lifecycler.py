@@ -18,7 +18,7 @@ from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import TaskService, backoff_s
-from loki_py.base.system.linux import sync_file
+from loki_py.base.system.durable_files import write_durably
 from loki_py.base.time_units import NS_PER_S
 from loki_py.errors import LokiError, Unavailable
 from loki_py.ring.desc import (
@@ -71,12 +71,7 @@ def write_tokens(path: Path, tokens: Sequence[int]) -> None:
     Raises: OSError.
     """
     path.parent.mkdir(parents=True, exist_ok=True)
-    temporary = path.with_name(path.name + ".tmp")
-    with temporary.open("wb") as file:
-        file.write(msgspec.json.encode(_TokenFile(VERSION, list(tokens))))
-        file.flush()
-        sync_file(file.fileno())
-    temporary.replace(path)
+    write_durably(path, [msgspec.json.encode(_TokenFile(VERSION, list(tokens)))])
 
 
 CLAIMS_MAX = 1_000

@@ -17,8 +17,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import get_args
 
+from loki_py.base.system.durable_files import write_paced
 from loki_py.base.system.folders import sync_folder
-from loki_py.base.system.paced_writes import write_paced
 from loki_py.errors import Unavailable
 from loki_py.model.object_keys import ObjectKind
 from loki_py.storage import journal

@@ -13,9 +13,9 @@ from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
+from loki_py.base.system.durable_files import write_paced
 from loki_py.base.system.folders import make_folder, sync_folder
 from loki_py.base.system.linux import is_cached
-from loki_py.base.system.paced_writes import write_paced
 from loki_py.errors import ObjectNotFound, Unavailable
 from loki_py.storage import journal
 from loki_py.storage.abc import check_key, check_prefix, is_key

@@ -5,8 +5,7 @@ import os
 
 import pytest
 
-from loki_py.base.system.paced_writes import UNSYNCED_BYTES_MAX
-from loki_py.ingester.blockstore import write_durably
+from loki_py.base.system.durable_files import UNSYNCED_BYTES_MAX, write_durably
 
 BUFFER = bytes(UNSYNCED_BYTES_MAX // 4 + 1)
 
