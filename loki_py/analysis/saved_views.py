@@ -1,6 +1,6 @@
 """The views of the web UI that a tenant's users share (docs/formats/views.md).
 
-Blocking; called on worker threads.
+Blocking; called on pool threads.
 """
 
 from functools import partial

@@ -1,4 +1,4 @@
-"""The worker process that decodes large bodies for `api/push/large_bodies.py`."""
+"""The child process that decodes large bodies for `api/push/large_bodies.py`."""
 
 import gc
 from collections.abc import Callable

@@ -23,7 +23,7 @@ from loki_py.ingester.own_holder import OwnHolder
 from loki_py.ingester.service import Ingester
 from loki_py.ring.desc import InstanceState
 from loki_py.ring.heartbeats import Heartbeats
-from loki_py.ring.holders import DataRing
+from loki_py.ring.holders import HolderRing
 from loki_py.ring.identity import OwnIdentity
 from loki_py.ring.kv.abc import KvUnavailable
 from loki_py.ring.lifecycler import Lifecycler
@@ -54,7 +54,7 @@ class IngesterMembership:
             the next pod as soon as we are ready.
     """
 
-    ring: DataRing
+    ring: HolderRing
     lifecycler: Lifecycler
     ingester: Ingester
     holder: OwnHolder

@@ -1,4 +1,4 @@
-"""The worker process that merges packs for `compaction/process.py`."""
+"""The child process that merges packs for `compaction/process.py`."""
 
 import os
 from collections.abc import Callable, Mapping, Sequence

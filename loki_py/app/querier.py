@@ -92,7 +92,7 @@ class ReadPath:
         )
 
     async def _start(self) -> None:
-        self.executor.serve_loop()  # makes `to_thread` use the tenant's worker threads
+        self.executor.serve_loop()  # makes `to_thread` use the tenant's pool threads
 
     async def _stop(self) -> None:
         # Use threads, because `close` waits for work that may need the event loop.

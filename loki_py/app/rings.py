@@ -13,7 +13,7 @@ from loki_py.base.runtime.clock import new_ulid
 from loki_py.base.runtime.lifecycle import Service
 from loki_py.ring.claim_keys import ClaimKeys
 from loki_py.ring.heartbeats import Heartbeats
-from loki_py.ring.holders import DataRing
+from loki_py.ring.holders import HolderRing
 from loki_py.ring.identity import OwnIdentity
 from loki_py.ring.key_mirror import HeaderMirror
 from loki_py.ring.kv.abc import KvStore
@@ -39,7 +39,7 @@ class ProcessRings:
     own: OwnInstance
     identity: OwnIdentity
     heartbeats: Heartbeats
-    ingesters: DataRing
+    ingesters: HolderRing
     claim_keys: ClaimKeys
     claim_headers: KeyWatcher[Never]
     processes: Member
@@ -90,7 +90,7 @@ def rings_of(base: Base) -> ProcessRings:
     )
     ulid = new_ulid(clock.now_ns())
     heartbeats = Heartbeats(kv, settings, ulid[-PROCESS_ID_CHARS:], clock, READS_MIN)
-    ingesters = DataRing(kv, settings, clock=clock)
+    ingesters = HolderRing(kv, settings, clock=clock)
     heartbeats.add_watcher(ingesters)
 
     def member(kind: type[M], name: str, instance: OwnInstance) -> M:

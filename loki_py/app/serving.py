@@ -16,7 +16,7 @@ from loki_py.cluster.transport.ingester_calls import IngesterCalls
 from loki_py.ingester.own_holder import OwnHolder
 from loki_py.querier.exec.served import ServedLeaves
 from loki_py.ring.desc import Placement, identity_of
-from loki_py.ring.holders import DataRing
+from loki_py.ring.holders import HolderRing
 from loki_py.ring.identity import OwnIdentity
 
 
@@ -80,7 +80,7 @@ class _ThisCallee:
 
     own: OwnIdentity
     instance_id: str
-    ring: DataRing
+    ring: HolderRing
     holder: OwnHolder | None
     reporter: Reporter
 

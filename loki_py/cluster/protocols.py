@@ -234,7 +234,7 @@ class IngesterClient(EntrySink, EntrySource, Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Arrivals:
+class NewEntries:
     """The entries that a subscription has received since it was last polled.
 
     Attributes:
@@ -265,7 +265,7 @@ class Subscription(Protocol):
         """
         ...
 
-    async def arrivals(self, known: Keys = NO_KEYS) -> Arrivals:
+    async def poll(self, known: Keys = NO_KEYS) -> NewEntries:
         """Return the entries received since the last call; wait a while for some.
 
         Args:

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Concatenate, ParamSpec, Protocol, TypeVar, cast
 
 from loki_py.base.runtime.lanes import JOBS_MAX
-from loki_py.base.system.worker import Worker
+from loki_py.base.system.worker import ChildProcess
 from loki_py.compaction.workspace import Workspace
 
 P = ParamSpec("P")
@@ -38,7 +38,7 @@ class JobRunner(Protocol):
         ...
 
 
-class MergeProcess(Worker):
+class MergeProcess(ChildProcess):
     """A `JobRunner` whose child process builds its `Workspace` from `settings`."""
 
     def __init__(self, settings: object) -> None:

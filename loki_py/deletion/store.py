@@ -7,7 +7,7 @@
 
 Keys ascend with the time of the requests, and a listing shows the state of each.
 
-Blocking; called on worker threads.
+Blocking; called on pool threads.
 """
 
 import os

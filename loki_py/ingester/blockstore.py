@@ -17,7 +17,7 @@ A part counts as flushed only if a flush record lists the file id from the block
 header. Generation numbers only order the files
 (docs/decisions/0017-local-files-are-deleted-by-identity.md).
 
-Methods marked "Blocking" are called on worker threads; all other methods that change
+Methods marked "Blocking" are called on pool threads; all other methods that change
 state are called on the event loop. Reading is safe from every thread.
 """
 
@@ -224,7 +224,7 @@ class BlockStore:
             by_id.setdefault(local.file.id, []).append(local)
         dropped = []
         for record in list(self.records.values()):
-            # Skip parts that an earlier record has claimed; they were flushed twice.
+            # Skip parts that an earlier record has named; they were flushed twice.
             files = [
                 local
                 for file_id in dict.fromkeys(record.files)

@@ -69,7 +69,7 @@ def snapshots_of(
     """
     snapshots = []
     for tenant, head in sorted(generation.heads.items()):
-        head.index_arrivals()
+        head.index_staged()
         if len(refs := head.refs()):
             wanted = all_of(refs, tables[tenant])
             fingerprints = tables[tenant].fingerprints[wanted.refs]
@@ -114,7 +114,7 @@ ROOM_WAIT_SECONDS_MAX = 10.0
 RETRY_SECONDS = 1.0
 
 INDEXED_AT_ONCE_MAX = 256
-"""A cut lets the event loop run after indexing this many arrivals of heads."""
+"""A cut lets the event loop run after indexing this many staged pushes of heads."""
 
 log = logger_of("ingester")
 
@@ -241,7 +241,7 @@ class Cutter:
     async def _cut(self, generation: Generation) -> None:
         indexed_count = 0
         for head in generation.heads.values():
-            indexed_count += head.index_arrivals()
+            indexed_count += head.index_staged()
             if indexed_count >= INDEXED_AT_ONCE_MAX:
                 indexed_count = 0
                 await asyncio.sleep(0)
@@ -294,14 +294,14 @@ class Cutter:
         self._state.sealed.remove(generation)
         self._wal.release([*generation.segments, *generation.partial_segments])
         for tenant, head in generation.heads.items():
-            self._state.tables[tenant].holders[head.refs()] -= 1
+            self._state.tables[tenant].use_counts[head.refs()] -= 1
         self._metrics.cuts.inc()
         self._metrics.duplicates.inc(result.duplicates)
 
     def _write(
         self, generation: Generation, snapshots: list[HeadSnapshot], result: CutResult
     ) -> LocalFile:
-        """Write one block file. Blocking; for worker threads. Raises: OSError."""
+        """Write one block file. Blocking; for pool threads. Raises: OSError."""
         segments = [*generation.segments, *generation.partial_segments]
         generation.file_id = generation.file_id or new_ulid(generation.created_ns)
         header = BlockFileHeader(
@@ -335,7 +335,7 @@ def register(
             slots = table.slot[refs]
             np.maximum.at(state.slots.window_end_ns, slots[runs.stream], runs.max_ns)
             state.slots.appended_ns[slots] = local.created_ns
-        table.holders[refs] += 1
+        table.use_counts[refs] += 1
         extent = local.file.extent(tenant)
         local.parts[tenant] = TenantPart(
             refs,

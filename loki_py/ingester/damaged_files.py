@@ -6,7 +6,7 @@ the operator to examine. If a delete request may cover lines in such a file, a m
 since this process created or found the marker. The empty file stays, so that queries
 still warn of the missing entries.
 
-Blocking; called on worker threads.
+Blocking; called on pool threads.
 """
 
 import threading

@@ -23,7 +23,7 @@ SEALED_MAX = 2
 RECORD_RATIO_MAX = 2
 """Entries count as at least their WAL record divided by this.
 
-That bounds the WAL, and the memory of arrivals, if most metadata values are null.
+That bounds the WAL, and the memory of staged pushes, if most metadata values are null.
 """
 
 _OFFSET_BYTES = 8
@@ -119,16 +119,16 @@ class IngesterState:
         return oldest_ns
 
     def indexed_table_of(self, tenant: str) -> TenantStreams | None:
-        """Return the tenant's streams, after indexing the arrivals of its heads."""
+        """Return the tenant's streams, after indexing what its heads have staged."""
         for _, head in self.heads_of(tenant):
-            head.index_arrivals()
+            head.index_staged()
         return self.tables.get(tenant)
 
     def remove_unused_streams(self, tenant: str, *, appended_before_ns: int) -> int:
         """Remove idle streams without local entries; return how many were removed."""
         table = self.tables[tenant]
         if refs := table.unused(appended_before_ns=appended_before_ns):
-            self.indexed_table_of(tenant)  # arrivals may have entries of them
+            self.indexed_table_of(tenant)  # staged pushes may have their entries
             table.remove(refs := table.unused(appended_before_ns=appended_before_ns))
         return len(refs)
 

@@ -1,7 +1,7 @@
 """Heads: the newest entries of one tenant, uncompressed, in arrival order.
 
 A head stores batches and never processes single rows in Python. A small push is only
-noted as a range of rows in its group. These *arrivals* are copied and summarized
+noted as a range of rows in its group. These *staged* pushes are copied and summarized
 together, when enough have accumulated or before the head is read. Short batches are
 merged, so that a query touches few arrays.
 
@@ -35,8 +35,8 @@ LONG_BYTES = 512 << 10
 UNMERGED_MAX = 64
 """Batches are merged when this many have arrived, and when a query reads them."""
 
-ARRIVALS_MAX = 128
-"""A head indexes its arrivals when it has this many, or when they have LONG_BYTES."""
+STAGED_MAX = 128
+"""A head indexes its staged pushes at this count, or when they have LONG_BYTES."""
 
 ROW_OVERHEAD_BYTES = 24
 """The bytes that a row needs for its ref, timestamp and line offset."""
@@ -96,14 +96,14 @@ class Head:
 
     The `stream` column of each batch holds refs of `table`; the `streams` list stays
     empty. Neither the table nor the methods that read know of a row before
-    `index_arrivals` has run.
+    `index_staged` has run.
     """
 
     def __init__(self, table: TenantStreams) -> None:
         self._table = table
-        self._arrivals: list[RowRange] = []
-        self._arrived_refs: list[Refs] = []
-        self._arrived_bytes = 0
+        self._staged: list[RowRange] = []
+        self._staged_refs: list[Refs] = []
+        self._staged_bytes = 0
         self._closed: tuple[HeadSection, ...] = ()
         self._open = _OpenSection()
         self._oldest_ns = np.zeros(0, np.int64)
@@ -112,18 +112,18 @@ class Head:
     def append(self, rows: RowRange, refs: Refs, size_bytes: int) -> None:
         """Add rows of about this size, given the ref of each one's stream."""
         if size_bytes >= LONG_BYTES:
-            self.index_arrivals()  # so that the large push need not be copied
-        self._arrivals.append(rows)
-        self._arrived_refs.append(refs)
-        self._arrived_bytes += size_bytes
-        if self._arrived_bytes >= LONG_BYTES or len(self._arrivals) >= ARRIVALS_MAX:
-            self.index_arrivals()
+            self.index_staged()  # so that the large push need not be copied
+        self._staged.append(rows)
+        self._staged_refs.append(refs)
+        self._staged_bytes += size_bytes
+        if self._staged_bytes >= LONG_BYTES or len(self._staged) >= STAGED_MAX:
+            self.index_staged()
 
-    def index_arrivals(self) -> int:
-        """Make the arrivals readable; return how many there were."""
-        if count := len(self._arrivals):
-            self._add(own_rows_of(self._arrivals, np.concatenate(self._arrived_refs)))
-            self._arrivals, self._arrived_refs, self._arrived_bytes = [], [], 0
+    def index_staged(self) -> int:
+        """Make the staged pushes readable; return how many there were."""
+        if count := len(self._staged):
+            self._add(own_rows_of(self._staged, np.concatenate(self._staged_refs)))
+            self._staged, self._staged_refs, self._staged_bytes = [], [], 0
         return count
 
     def _add(self, batch: EntryBatch) -> None:
@@ -166,7 +166,7 @@ class Head:
             merged: whether to merge short batches first. A cut does not, because it
                 snapshots the heads of all tenants at once and would delay pushes.
         """
-        assert not self._arrivals
+        assert not self._staged
         if not self._open.bytes:
             return HeadRows(self._closed)
         if merged:
@@ -183,7 +183,7 @@ class Head:
         newest_ns = self._newest_ns[ref]
         is_fresh = newest_ns == NEVER_NS
         if is_fresh.any():
-            table.holders[ref[is_fresh]] += 1
+            table.use_counts[ref[is_fresh]] += 1
         self._oldest_ns[ref] = np.minimum(self._oldest_ns[ref], runs.oldest_ns)
         self._newest_ns[ref] = np.maximum(newest_ns, runs.newest_ns)
         table.note_times(runs.ref, runs.oldest_ns, runs.newest_ns)

@@ -123,7 +123,7 @@ class HeadRows:
         return sum(map(len, self.sections))
 
     def after(self, rows: int) -> Iterator[EntryBatch]:
-        """Skip the `rows` earliest arrivals; yield the other rows, duplicates too."""
+        """Skip the `rows` that were appended first; yield the rest, duplicates too."""
         for section in self.sections:
             for batch in section.batches:
                 if rows < len(batch):

@@ -186,4 +186,4 @@ class HotTier:
     def _drop(self, record: FlushRecord) -> None:
         self._audit.forget(record)
         for part, _ in self._blocks.drop(record):
-            self._state.tables[record.tenant].holders[part.refs] -= 1
+            self._state.tables[record.tenant].use_counts[part.refs] -= 1

@@ -23,7 +23,7 @@ from loki_py.ring.desc import Placement
 from loki_py.ring.history import History
 from loki_py.ring.holder_desc import Holder, Holding
 from loki_py.ring.holder_keys import Decide
-from loki_py.ring.holders import DataRing
+from loki_py.ring.holders import HolderRing
 from loki_py.ring.kv.abc import KvUnavailable
 from loki_py.ring.lifecycler import Lifecycler
 from loki_py.ring.mirror import GRACE_HEARTBEATS
@@ -65,7 +65,7 @@ class OwnHolder:
 
     def __init__(
         self,
-        ring: DataRing,
+        ring: HolderRing,
         lifecycler: Lifecycler,
         disk: DiskId,
         *,

@@ -3,7 +3,7 @@
 Queries use range digests to compare replicas (`scan/range_digests.py`). Digests are
 computed on first use: once for a file, and for a head whenever it has new entries.
 
-Blocking, for several worker threads at once. The cache is bounded.
+Blocking, for several pool threads at once. The cache is bounded.
 """
 
 from collections.abc import Sequence

@@ -1,6 +1,6 @@
 """Replay the WAL at startup, except for the segments that block files cover.
 
-Blocking; runs on a worker thread before the ingester serves. The lines of large pushes
+Blocking; runs on a pool thread before the ingester serves. The lines of large pushes
 stay in the mapped segments until they are cut. Memory stays bounded, because full heads
 are sealed as in normal operation, with the same limit on sealed generations.
 """

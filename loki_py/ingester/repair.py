@@ -18,7 +18,7 @@ from loki_py.ingester.own_holder import OwnHolder
 from loki_py.ring import repairs
 from loki_py.ring.desc import InstanceDesc
 from loki_py.ring.holder_desc import markers_in
-from loki_py.ring.holders import DataRing
+from loki_py.ring.holders import HolderRing
 
 CHECK_S = 1.0
 """How often the ring is checked for repairs."""
@@ -39,7 +39,7 @@ class Repairer(TaskService):
 
     is_essential = False  # one tenant's failing flush must not end the process
 
-    ring: DataRing
+    ring: HolderRing
     holder: OwnHolder | None
     own_id: str
     flush: Callable[[InstanceDesc], Awaitable[None]]

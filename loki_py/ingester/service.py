@@ -4,7 +4,7 @@ Owns the WAL, the block files and three tasks (cuts, flushes and periodic checks
 order: block files, WAL replay, WAL, tasks; stop order is the reverse, with a last cut,
 so that the next start finds nothing to replay.
 
-The event loop makes all changes to data in memory; worker threads read only immutable
+The event loop makes all changes to data in memory; pool threads read only immutable
 data.
 """
 
@@ -520,7 +520,7 @@ class Ingester:
         wal_folder = self._settings.wal_folder
         delete_cut_segments(wal_folder, self._blocks.files.values())
         for tenant, part in self._blocks.settle_records():
-            self._state.tables[tenant].holders[part.refs] -= 1
+            self._state.tables[tenant].use_counts[part.refs] -= 1
         self._state.open = Generation(self._blocks.next_generation())
         stats = ReplayStats()
         replayed = Replay(

@@ -42,7 +42,7 @@ class TenantStreams:
         slot: each stream's row in `slots`, which all tenants share.
         recovered_ns: the wall-clock time at which startup finished loading the streams
             on disk.
-        holders: how many heads and block files hold entries of each stream.
+        use_counts: how many heads and block files hold entries of each stream.
         fingerprints: the fingerprint of each stream's label set.
         ring_tokens: each stream's ring token; -1 until it is first needed.
         removals: how many streams were removed so far; each removal frees a ref for
@@ -62,7 +62,7 @@ class TenantStreams:
         self.slot = np.zeros(_FIRST_CAPACITY, np.intp)
         self.recovered_ns = 0
         self._widest = NEVER_NS, "", 0
-        self.holders = np.zeros(_FIRST_CAPACITY, np.int32)
+        self.use_counts = np.zeros(_FIRST_CAPACITY, np.int32)
         self.fingerprints = np.zeros(_FIRST_CAPACITY, np.uint64)
         self.ring_tokens = np.zeros(_FIRST_CAPACITY, np.int64)
 
@@ -95,7 +95,7 @@ class TenantStreams:
         self.slot[rows] = slots
         self.newest_ns[rows] = NEVER_NS
         self.oldest_ns[rows] = -NEVER_NS - 1
-        self.holders[rows] = 0
+        self.use_counts[rows] = 0
         self.ring_tokens[rows] = -1
         self.fingerprints[rows] = [each.fingerprint for each in labels]
         return refs
@@ -118,7 +118,7 @@ class TenantStreams:
         """Return the refs of idle streams that no head or block file holds."""
         slots = self.slot[: self.capacity]
         is_idle = self.slots.appended_ns[slots] < appended_before_ns
-        is_idle &= (self.holders[: self.capacity] == 0) & (slots != NO_SLOT)
+        is_idle &= (self.use_counts[: self.capacity] == 0) & (slots != NO_SLOT)
         refs: list[int] = np.flatnonzero(is_idle).tolist()
         return refs
 
@@ -192,7 +192,7 @@ class TenantStreams:
         Only the object store knows whether such streams still exist.
         """
         refs = self.select(matchers, start_ns=start_ns, end_ns=end_ns)
-        is_held = self.holders[refs] > 0
+        is_held = self.use_counts[refs] > 0
         return refs if is_held.all() else refs[is_held]
 
     def labels_of(self, refs: Refs) -> Sequence[LabelSet]:

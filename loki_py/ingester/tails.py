@@ -16,7 +16,7 @@ from itertools import compress
 
 import numpy as np
 
-from loki_py.cluster.protocols import Arrivals
+from loki_py.cluster.protocols import NewEntries
 from loki_py.model import entry_queue
 from loki_py.model.arrow_batch import RowRange, own_rows_of
 from loki_py.model.batch import EntryBatch, StreamIndex
@@ -143,7 +143,7 @@ class TailQueue:
     async def begun(self) -> None:
         """Return at once: `follow` takes effect immediately."""
 
-    async def arrivals(self, known: Keys = NO_KEYS) -> Arrivals:
+    async def poll(self, known: Keys = NO_KEYS) -> NewEntries:
         await self._arrived.wait()
         self._arrived.clear()
         self._copy_noted()
@@ -151,7 +151,7 @@ class TailQueue:
         batches = queue.batches
         if len(known):
             batches = [b.filter(~np.isin(keys_of(b), known)) for b in batches]
-        return Arrivals([*filter(len, batches)], queue.dropped, queue.dropped_count)
+        return NewEntries([*filter(len, batches)], queue.dropped, queue.dropped_count)
 
     def close(self) -> None:
         self._noted = _Noted()

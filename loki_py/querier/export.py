@@ -38,7 +38,7 @@ async def export(
     if not isinstance(expr, ast.LogQuery):
         response = await querier.query_range(tenant, request)
         assert isinstance(response.result.data, Matrix)
-        # Not on a worker, because `send` waits for the client.
+        # Not on a runner, because `send` waits for the client.
         sending = partial(_send_samples, response.result.data, columns, send)
         await querier.executor.coordinate(tenant, sending)
         return (*response.result.warnings, *response.warnings)

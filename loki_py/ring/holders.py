@@ -26,13 +26,13 @@ from loki_py.ring.key_mirror import HolderMirror
 from loki_py.ring.kv.abc import KvStore
 from loki_py.ring.replication import ReadSet, read_set
 from loki_py.ring.settings import RingSettings
-from loki_py.ring.views import Views
+from loki_py.ring.views import Stamps
 from loki_py.ring.watcher import KeyWatcher, RingWatcher
 
 _SETTLING = "etcd has just come back, and may not know all ingesters yet"
 
 
-class DataRing(RingWatcher):
+class HolderRing(RingWatcher):
     """One ring, and the instances that may hold data, as this process sees them.
 
     Attributes:
@@ -43,7 +43,7 @@ class DataRing(RingWatcher):
     def __init__(self, kv: KvStore, settings: RingSettings, *, clock: Clock) -> None:
         super().__init__(kv, replace(settings, announces_leaving=True), clock=clock)
         self._holders = KeyWatcher(kv, HolderMirror(settings, clock), clock)
-        self._views = Views()
+        self._stamps = Stamps()
         self.subscribe(self._drop_forgotten)
         self._holders.subscribe(self._note_keys)
         self.writes = HolderKeys(kv, settings, clock)
@@ -82,13 +82,15 @@ class DataRing(RingWatcher):
         return self.rollbacks + self._holders.rollbacks
 
     def stamp(self) -> str:
-        """Return the version of the holder keys that a read relies on; see `views`."""
-        return self._views.stamp(is_unreachable=self.is_unreachable)
+        """Return the version of the holder keys that a read relies on; see `stamps`."""
+        return self._stamps.stamp(is_unreachable=self.is_unreachable)
 
     def is_outdated(self, stamp: str) -> bool:
         """Return whether the reader that sent `stamp` has stale holder keys."""
         now_ns = self._clock.monotonic_ns()
-        return not self.is_unreachable and self._views.is_outdated(stamp, now_ns=now_ns)
+        return not self.is_unreachable and self._stamps.is_outdated(
+            stamp, now_ns=now_ns
+        )
 
     def _note_keys(self) -> None:
         self._drop_forgotten()
@@ -98,7 +100,7 @@ class DataRing(RingWatcher):
         ]
         digest = f"{mmh3.hash128(msgspec.json.encode(facts)):x}"
         now_ns = self._clock.monotonic_ns()
-        self._views.note(digest, self._holders.revision, now_ns=now_ns)
+        self._stamps.note(digest, self._holders.revision, now_ns=now_ns)
 
     def _drop_forgotten(self) -> None:
         """Remove the instances that have neither an entry nor a holder key any more."""

@@ -38,7 +38,7 @@ from loki_py.ring.kv.abc import (
     RevisionConflict,
 )
 from loki_py.ring.settings import OwnInstance, RingSettings
-from loki_py.ring.tokens import claim_tokens, peers_of
+from loki_py.ring.tokens import peers_of, take_tokens
 
 VERSION = 1
 _log = logger_of("ring")
@@ -74,11 +74,11 @@ def write_tokens(path: Path, tokens: Sequence[int]) -> None:
     write_durably(path, [msgspec.json.encode(_TokenFile(VERSION, list(tokens)))])
 
 
-CLAIMS_MAX = 1_000
-"""Maximum attempts to claim tokens; a retry is needed only if another instance claimed
+REGISTRATIONS_MAX = 1_000
+"""Maximum attempts to take tokens; a retry is needed only if another instance took
 tokens at the same time."""
 
-CLAIM_PAUSE_S_MIN = 0.01
+CONFLICT_PAUSE_S_MIN = 0.01
 """The first pause after such a conflict. Without pauses, n instances that start
 together would read the ring n * n / 2 times."""
 
@@ -273,7 +273,7 @@ class Lifecycler(TaskService):
         """
         if self._identity is not None:
             self.desc = await self._identity.added_to(self.desc)
-        for conflicts in range(CLAIMS_MAX):
+        for conflicts in range(REGISTRATIONS_MAX):
             listing = await self._kv.read(self.settings.keys_prefix)
             others = self._instances_in(listing)
             found = others.pop(self._own.instance_id, None)
@@ -288,13 +288,13 @@ class Lifecycler(TaskService):
                     puts, lease=self._lease, expected=expected
                 )
             except RevisionConflict:
-                await asyncio.sleep(backoff_s(conflicts, min_s=CLAIM_PAUSE_S_MIN))
+                await asyncio.sleep(backoff_s(conflicts, min_s=CONFLICT_PAUSE_S_MIN))
                 continue
             self.first_revision = self.first_revision or self.revision
             await self._save_tokens(desc)
             self._note_state(desc)
             return
-        raise KvUnavailable(f"{CLAIMS_MAX} attempts to register conflicted")
+        raise KvUnavailable(f"{REGISTRATIONS_MAX} attempts to register conflicted")
 
     def _current(self) -> InstanceDesc:
         disk_id = self._identity.disk_id if self._identity else ""
@@ -323,7 +323,7 @@ class Lifecycler(TaskService):
         taken = frozenset(token for other in others.values() for token in other.tokens)
         if desc.state is InstanceState.PENDING:
             return replace(desc, tokens=tuple(sorted(set(desc.tokens) - taken)))
-        tokens = claim_tokens(
+        tokens = take_tokens(
             desc.instance_id,
             count=self._own.tokens_count,
             previous=desc.tokens,

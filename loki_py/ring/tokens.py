@@ -75,7 +75,7 @@ def peers_of(
     }
 
 
-def claim_tokens(
+def take_tokens(
     instance_id: str,
     *,
     count: int,

@@ -18,28 +18,28 @@ NOTICE_S = 1.0
 LAG_NS_MAX = NS_PER_S // 2
 """How far a reader's holder keys may lag behind ours; watches normally lag a little."""
 
-VIEWS_MAX = 100
-"""Maximum number of views remembered from the last LAG_NS_MAX."""
+VERSIONS_MAX = 100
+"""Maximum number of versions remembered from the last LAG_NS_MAX."""
 
 
-class _View(NamedTuple):
+class _Version(NamedTuple):
     digest: str
     revision: int
     seen_ns: int
 
 
-class Views:
-    """The recent versions (views) of the holder keys that this process has seen."""
+class Stamps:
+    """The recent versions of the holder keys that this process has seen."""
 
     def __init__(self) -> None:
-        self._views = deque[_View](maxlen=VIEWS_MAX)
+        self._versions = deque[_Version](maxlen=VERSIONS_MAX)
         self._revision = 0
 
     def note(self, digest: str, revision: int, *, now_ns: int) -> None:
         """Record the hash of the keys at a revision of the store; time is monotonic."""
         self._revision = revision
-        if not self._views or self._views[-1].digest != digest:
-            self._views.append(_View(digest, revision, now_ns))
+        if not self._versions or self._versions[-1].digest != digest:
+            self._versions.append(_Version(digest, revision, now_ns))
 
     def stamp(self, *, is_unreachable: bool) -> str:
         """Return the stamp for a read, as `<hash>@<revision>`.
@@ -47,7 +47,7 @@ class Views:
         If the store is unreachable the revision is 0, so that any process with
         different keys treats the stamp as outdated.
         """
-        digest = self._views[-1].digest if self._views else ""
+        digest = self._versions[-1].digest if self._versions else ""
         return f"{digest}@{0 if is_unreachable else self._revision}"
 
     def is_outdated(self, stamp: str, *, now_ns: int) -> bool:
@@ -56,10 +56,10 @@ class Views:
         A stamp older than the first version of the keys that we loaded is outdated at
         once, because the changes in that version may be of any age.
         """
-        views = self._views
-        while len(views) > 1 and views[1].seen_ns <= now_ns - LAG_NS_MAX:
-            views.popleft()
+        versions = self._versions
+        while len(versions) > 1 and versions[1].seen_ns <= now_ns - LAG_NS_MAX:
+            versions.popleft()
         digest, _, revision = stamp.partition("@")
-        if not views or any(view.digest == digest for view in views):
+        if not versions or any(version.digest == digest for version in versions):
             return False
-        return not revision.isdecimal() or int(revision[:20]) < views[0].revision
+        return not revision.isdecimal() or int(revision[:20]) < versions[0].revision

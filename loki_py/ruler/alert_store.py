@@ -4,7 +4,7 @@
 
 The layout is that of the rule groups in `ruler.store`.
 
-Blocking; called on worker threads. If two rulers evaluate a group at the same time,
+Blocking; called on pool threads. If two rulers evaluate a group at the same time,
 each writes its own object. Either object is valid, because each holds the state after a
 complete evaluation.
 """

@@ -2,7 +2,7 @@
 
     <tenant>/rules/<namespace>/<group>/<ulid>.json     see `storage.documents`
 
-Blocking; called on worker threads.
+Blocking; called on pool threads.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -5,7 +5,7 @@ import math
 import re
 from datetime import UTC
 
-from loki_py.base.time_units import NS_PER_S
+from loki_py.base.time_units import NS_PER_MS, NS_PER_S
 from loki_py.logql.literals import parse_float, parse_prometheus_duration, print_float
 from loki_py.logql.template.builtins import BUILTINS
 from loki_py.logql.template.errors import CallFailed
@@ -78,9 +78,7 @@ def _time_of(value: Value) -> GoTime:
         raise CallFailed(f"{_shown(number)} is not a time")
     whole = math.floor(number)
     # Rounded to milliseconds: a float cannot hold today's times much more exactly.
-    return GoTime(
-        whole * NS_PER_S + round((number - whole) * 1000) * (NS_PER_S // 1000), UTC
-    )
+    return GoTime(whole * NS_PER_S + round((number - whole) * 1000) * NS_PER_MS, UTC)
 
 
 def _humanized_time(value: Value) -> str:

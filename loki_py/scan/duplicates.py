@@ -1,6 +1,6 @@
 """Deduplicate entries that several origins have, reading each origin once.
 
-An entry belongs to the first origin that claims its hash (`digests.py`). Only rows in
+An entry belongs to the first origin that presents its hash (`digests.py`). Only rows in
 overlaps are hashed, and only after a line search has dropped rows that cannot match.
 """
 
@@ -24,7 +24,7 @@ _ALL_STREAMS = -1
 
 
 @dataclass(frozen=True, slots=True)
-class _Claim:
+class _Seen:
     """Entries that belong to one origin.
 
     Attributes:
@@ -40,7 +40,7 @@ class _Claim:
 
 
 class DuplicateFilter:
-    """The entries that were claimed during one scan. Thread-safe.
+    """The entries that were seen during one scan. Thread-safe.
 
     Reading the same rows again gives the same result.
     """
@@ -48,14 +48,14 @@ class DuplicateFilter:
     def __init__(self, overlaps: Overlaps) -> None:
         self.overlaps = overlaps
         self._lock = threading.Lock()
-        self._claims: list[_Claim] = []
+        self._seen: list[_Seen] = []
 
     @property
     def size_bytes(self) -> int:
-        return 16 * sum(len(claim.digests) for claim in self._claims)
+        return 16 * sum(len(each.digests) for each in self._seen)
 
     def unique(self, batch: EntryBatch, origin: str, stats: ReadStats) -> EntryBatch:
-        """Return the rows that no other origin has claimed; needs all columns."""
+        """Return the rows that no other origin owns; needs all columns."""
         rows, streams = self.in_overlaps(
             batch.streams, batch.stream, batch.timestamp_ns
         )
@@ -67,20 +67,20 @@ class DuplicateFilter:
         else:
             digests = digests_of(batch.take(rows))
         keep = np.ones(len(batch), np.bool_)
-        keep[rows] = self.claim(digests, origin, stats, streams=streams)
+        keep[rows] = self.assign(digests, origin, stats, streams=streams)
         return batch.filter(keep)
 
     def in_overlaps(
         self, streams: Sequence[LabelSet], stream: StreamIndex, times: Timestamps
     ) -> tuple[Rows, int]:
-        """Return the rows that other origins may have too, and `_Claim.streams`."""
+        """Return the rows that other origins may have too, and `_Seen.streams`."""
         runs = StreamRuns(stream, times, times)
         rows = np.flatnonzero(self.overlaps.touched(streams, runs))
         number = self.overlaps.numbers.of(streams, stream[rows])
         bits = np.packbits(np.bincount(number) > 0, bitorder="little")
         return rows, int.from_bytes(bits.tobytes(), "little")
 
-    def claim(
+    def assign(
         self,
         digests: Digests,
         origin: str,
@@ -88,7 +88,7 @@ class DuplicateFilter:
         *,
         streams: int = _ALL_STREAMS,
     ) -> _Mask:
-        """Claim entries for an origin; return a mask of the entries that it owns."""
+        """Assign the unseen entries to an origin; return a mask of its own."""
         is_own = np.zeros(len(digests), np.bool_)
         if not len(digests):
             return is_own
@@ -96,18 +96,18 @@ class DuplicateFilter:
         own = digests.take(order)
         min_ns, max_ns = int(own.timestamp_ns.min()), int(own.timestamp_ns.max())
         with self._lock:
-            for other in self._claims:
+            for other in self._seen:
                 meets = other.min_ns <= max_ns and min_ns <= other.max_ns
                 if meets and other.origin != origin and other.streams & streams:
                     is_new = ~own.contained_in(other.digests)
                     own, order = own.take(is_new), order[is_new]
             if len(own):
-                self._claims.append(_Claim(origin, own, streams, min_ns, max_ns))
+                self._seen.append(_Seen(origin, own, streams, min_ns, max_ns))
         stats.duplicates += len(digests) - len(own)
         is_own[order] = True
         return is_own
 
     def forget(self, is_done: Callable[[int, int], bool]) -> None:
-        """Free the claims for which `is_done(min_ns, max_ns)` is true."""
+        """Free the hashes for which `is_done(min_ns, max_ns)` is true."""
         with self._lock:
-            self._claims = [c for c in self._claims if not is_done(c.min_ns, c.max_ns)]
+            self._seen = [s for s in self._seen if not is_done(s.min_ns, s.max_ns)]

@@ -1,6 +1,6 @@
 """Evaluators turn the entries of a scan into its result.
 
-The executor calls `map` on worker threads and `add` in scan order. It treats partial
+The executor calls `map` on pool threads and `add` in scan order. It treats partial
 results as opaque.
 """
 

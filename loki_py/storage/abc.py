@@ -47,7 +47,7 @@ class ObjectStore(Protocol):
     Any other response is an outage: it is retried, and then raises Unavailable with
     what was received. A listing may do so after it has yielded some keys.
 
-    All methods block, so call them on worker threads; several may run at once. They
+    All methods block, so call them on pool threads; several may run at once. They
     raise Unavailable if the store cannot respond now. `get`, `open_input` and `size`
     raise ObjectNotFound.
     """

@@ -5,7 +5,7 @@
 The names in a key are hashes, because they may be too long for a key segment. The
 newest of a document's objects is current; the others are its earlier versions.
 
-Blocking; called on worker threads.
+Blocking; called on pool threads.
 """
 
 import re

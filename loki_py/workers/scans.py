@@ -89,9 +89,9 @@ class _SentLeaf:
         self, link: Link, group: Sequence[StartedTask], parcel: Parcel
     ) -> bool:
         try:
-            with link.lending(_Claims([each.task for each in group])) as claims:
+            with link.lending(_LentFilters([each.task for each in group])) as filters:
                 found = await link.proxy(ScanCalls).evaluate(
-                    self._tenant, parcel, claims
+                    self._tenant, parcel, filters
                 )
         except (LokiError, OSError) as error:
             _log.debug("a worker has not evaluated its tasks", reason=str(error))
@@ -172,12 +172,12 @@ class ScanCalls:
     executor: QueryExecutor
     memory: QueryMemory
 
-    async def evaluate(self, tenant: str, parcel: Parcel, claims: int) -> _Outcomes:
+    async def evaluate(self, tenant: str, parcel: Parcel, filters: int) -> _Outcomes:
         """Raises: Overloaded without waiting for memory, which the caller may hold."""
 
         async def attempt(memory: Reservation) -> _Outcomes:
             with Job(tenant), QueryContext(tenant, memory=memory) as context:
-                run = partial(self._run, context, parcel, claims)
+                run = partial(self._run, context, parcel, filters)
                 try:
                     return await self.executor.coordinate_served(tenant, run)
                 except OutOfBudget:
@@ -185,10 +185,10 @@ class ScanCalls:
 
         return await self.memory.run(tenant, attempt)
 
-    def _run(self, context: QueryContext, parcel: Parcel, claims: int) -> _Outcomes:
+    def _run(self, context: QueryContext, parcel: Parcel, filters: int) -> _Outcomes:
         (leaf, search), sent = self.references.unpack(parcel)
         threads = self.executor.threads_of(context.tenant)
-        proxy = self.link.proxy(_Claims, claims)
+        proxy = self.link.proxy(_LentFilters, filters)
 
         def fetched(number: int) -> StartedTask:
             task = sent[number].restored(
@@ -203,12 +203,12 @@ class ScanCalls:
         group = [*(threads.fetchers.map if waits else map)(fetched, range(len(sent)))]
         evaluate = partial(Evaluation(leaf, context).run, group)
         if not threads.run_if_free(evaluate):
-            context.result_of(threads.workers.submit(evaluate))
+            context.result_of(threads.runners.submit(evaluate))
         return [(_with_streams(each.partials, ()), each.stats) for each in group]
 
 
 @dataclass(frozen=True, slots=True)
-class _Claims:
+class _LentFilters:
     """The duplicate filters of a group's tasks, for the worker that evaluates them.
 
     Calls run outside any `Job`, and so on no query thread: those may all be waiting.
@@ -225,36 +225,36 @@ class _Claims:
             task.duplicates.in_overlaps, task.fragment.streams, stream, times
         )
 
-    async def claim(
+    async def assign(
         self, number: int, digests: Digests, origin: str, streams: int
     ) -> Mask:
         duplicates = self.tasks[number].duplicates
         assert duplicates is not None
         return await asyncio.to_thread(
-            duplicates.claim, digests, origin, ReadStats(), streams=streams
+            duplicates.assign, digests, origin, ReadStats(), streams=streams
         )
 
 
 @dataclass(frozen=True)
 class _CallersFilter(DuplicateFilter):
-    """Hashes a task's rows here, and claims them in the caller's filter."""
+    """Hashes a task's rows here, and assigns them in the caller's filter."""
 
     link: Link
-    claims: _Claims
+    filters: _LentFilters
     number: int
 
     def in_overlaps(
         self, _streams: Sequence[LabelSet], stream: StreamIndex, times: Timestamps
     ) -> tuple[Rows, int]:
         return self.link.submit(
-            self.claims.in_overlaps(self.number, stream, times)
+            self.filters.in_overlaps(self.number, stream, times)
         ).result()
 
-    def claim(
+    def assign(
         self, digests: Digests, origin: str, stats: ReadStats, *, streams: int = -1
     ) -> Mask:
         is_own = self.link.submit(
-            self.claims.claim(self.number, digests, origin, streams)
+            self.filters.assign(self.number, digests, origin, streams)
         ).result()
         stats.duplicates += len(is_own) - int(is_own.sum())
         return is_own

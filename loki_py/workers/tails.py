@@ -4,7 +4,7 @@ import itertools
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from loki_py.cluster.protocols import Arrivals, EntryFeed, Subscription
+from loki_py.cluster.protocols import EntryFeed, NewEntries, Subscription
 from loki_py.errors import Unavailable
 from loki_py.model.selector_index import Followed
 from loki_py.scan.digests import NO_KEYS, Keys
@@ -26,8 +26,8 @@ class FeedCalls:
     async def begun(self, number: int) -> None:
         await self._subscription(number).begun()
 
-    async def arrivals(self, number: int, known: Keys) -> Arrivals:
-        return await self._subscription(number).arrivals(known)
+    async def poll(self, number: int, known: Keys) -> NewEntries:
+        return await self._subscription(number).poll(known)
 
     def close(self, number: int) -> None:
         if subscription := self._open.pop(number, None):
@@ -65,8 +65,8 @@ class _Subscription:
     async def begun(self) -> None:
         await self.calls.begun(self.number)
 
-    async def arrivals(self, known: Keys = NO_KEYS) -> Arrivals:
-        return await self.calls.arrivals(self.number, known)
+    async def poll(self, known: Keys = NO_KEYS) -> NewEntries:
+        return await self.calls.poll(self.number, known)
 
     def close(self) -> None:
         self.calls.close(self.number)

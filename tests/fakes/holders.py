@@ -12,7 +12,7 @@ from loki_py.ingester.own_holder import OwnHolder
 from loki_py.ingester.repair import Repairer
 from loki_py.ring import repairs
 from loki_py.ring.encoding import encode
-from loki_py.ring.holders import DataRing
+from loki_py.ring.holders import HolderRing
 from loki_py.ring.identity import OwnIdentity
 from loki_py.ring.lifecycler import Lifecycler
 from loki_py.ring.settings import OwnInstance, RingSettings
@@ -56,7 +56,7 @@ class Process:
         self.lifecycler = Lifecycler(
             kv, settings, own, clock=clock, identity=self.identity
         )
-        self.ring = DataRing(kv, settings, clock=clock)
+        self.ring = HolderRing(kv, settings, clock=clock)
         self.holder = OwnHolder(
             self.ring,
             self.lifecycler,

@@ -5,7 +5,7 @@ import asyncio
 import numpy as np
 import pyarrow as pa
 
-from loki_py.cluster.protocols import Arrivals, PushResult, Selection, WithWarnings
+from loki_py.cluster.protocols import NewEntries, PushResult, Selection, WithWarnings
 from loki_py.model.batch import EntryBatch
 from loki_py.model.group_batch import GroupBatch, PushKind
 from loki_py.model.joined_batch import JoinedBatch
@@ -155,7 +155,7 @@ class FakeTail:
     async def begun(self):
         await self._ingester._inject_fault()
 
-    async def arrivals(self, known=()):
+    async def poll(self, known=()):
         self.known.append(known)
         item = await self._queue.get()
         if isinstance(item, Exception):
@@ -166,7 +166,7 @@ class FakeTail:
         self.closed = True
 
     def deliver(self, *batches, dropped=(), dropped_count=0):
-        self._queue.put_nowait(Arrivals(batches, dropped, dropped_count))
+        self._queue.put_nowait(NewEntries(batches, dropped, dropped_count))
 
     def lose(self, error):
         self._queue.put_nowait(error)

@@ -27,7 +27,7 @@ class Inline(Executor):
 
 
 def inline_threads(for_waiting):
-    """Return threads whose workers are the calling thread."""
+    """Return threads whose runners are the calling thread."""
     return Threads(for_waiting, for_waiting, Inline(), 2, lambda _: False)
 
 

@@ -237,7 +237,7 @@ def test_streams_with_local_entries_are_never_removed():
     state = IngesterState()
     table = state.table_of("t")
     ref = table.add_all([A], now_ns=NOW - 100)[0]
-    table.holders[ref] = 1
+    table.use_counts[ref] = 1
 
     assert state.remove_unused_streams("t", appended_before_ns=NOW) == 0
     assert table.refs_of([A.text], now_ns=NOW)[0] == ref

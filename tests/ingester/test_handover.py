@@ -239,7 +239,7 @@ async def test_tails_do_not_see_taken_over_entries(tmp_path):
         await tail.begun()
         await ingester.push(group_of("t", rig.batch((0, 1, "old")), PushKind.HANDOVER))
         await ingester.push(group_of("t", rig.batch((0, 2, "new"))))
-        [batch] = (await tail.arrivals()).batches
+        [batch] = (await tail.poll()).batches
         tail.close()
 
     assert batch.line.to_pylist() == ["new"]

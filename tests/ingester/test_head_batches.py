@@ -4,9 +4,9 @@ import numpy as np
 import pyarrow as pa
 
 from loki_py.ingester.head import (
-    ARRIVALS_MAX,
     LONG_BYTES,
     SECTION_BYTES,
+    STAGED_MAX,
     UNMERGED_MAX,
     Head,
     size_of,
@@ -29,8 +29,8 @@ def head_of(*lines_of_pushes, is_read=False):
         batch = EntryBatch((), refs, times, column)
         head.append((ArrowBatch.of(batch), 0, len(batch)), refs, size_of(batch))
         if is_read:
-            head.index_arrivals()
-    head.index_arrivals()
+            head.index_staged()
+    head.index_staged()
     return head
 
 
@@ -85,9 +85,9 @@ def test_merging_copies_each_row_a_bounded_number_of_times(monkeypatch):
 
 
 def test_small_pushes_are_indexed_in_bounded_batches():
-    head = head_of(*[["a"]] * (ARRIVALS_MAX + 1))
+    head = head_of(*[["a"]] * (STAGED_MAX + 1))
 
-    assert [*map(len, head.held(merged=False).after(0))] == [ARRIVALS_MAX, 1]
+    assert [*map(len, head.held(merged=False).after(0))] == [STAGED_MAX, 1]
 
 
 def test_merged_batches_and_sections_are_bounded_in_bytes():

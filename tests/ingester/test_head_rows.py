@@ -45,7 +45,7 @@ class Filled:
             (), np.array(apps, np.uint32), np.array(times), line, metadata
         )
         self.head.append((ArrowBatch.of(batch), 0, len(batch)), batch.stream, 0)
-        self.head.index_arrivals()
+        self.head.index_staged()
 
     def fragments(self, apps=".+", start_ns=0, end_ns=10**9, **options):
         matchers = (Matcher("app", MatchType.REGEXP, apps),)

@@ -82,7 +82,7 @@ async def test_tenant_without_streams_is_forgotten_until_it_pushes_again(tmp_pat
     async with rig.ingester() as ingester:
         tail = following(ingester, (Matcher("app", MatchType.EQUAL, A.get("app")),))
         await ingester.push(group_of("t", rig.batch((0, 0, "old"))))
-        await tail.arrivals()
+        await tail.poll()
         await ingester.flush()
         ingester._tick()
         assert shown_tenants(ingester) == {"t"}
@@ -95,7 +95,7 @@ async def test_tenant_without_streams_is_forgotten_until_it_pushes_again(tmp_pat
 
         await ingester.push(group_of("t", rig.batch((0, 0, "of b"), streams=(B,))))
         await ingester.push(group_of("t", rig.batch((0, 0, "new"))))
-        [batch] = (await tail.arrivals()).batches
+        [batch] = (await tail.poll()).batches
         assert batch.line.to_pylist() == ["new"]
         assert expected(rig, (0, 0, "new"))[0] in await rows_of(ingester)
 

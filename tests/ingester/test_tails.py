@@ -41,10 +41,10 @@ def batch_from(*rows):
 
 
 async def rows_of(tail, *known):
-    arrivals = await asyncio.wait_for(tail.arrivals(*known), 30)
+    polled = await asyncio.wait_for(tail.poll(*known), 30)
     return [
         (batch.streams[stream], timestamp_ns, line)
-        for batch in arrivals.batches
+        for batch in polled.batches
         for stream, timestamp_ns, line in zip(
             batch.stream.tolist(),
             batch.timestamp_ns.tolist(),
@@ -186,11 +186,11 @@ async def test_entries_are_dropped_and_counted_when_a_tails_queue_is_full(monkey
     bench.publish((A, 1, "x" * 60))
     bench.publish((A, 2, "y" * 60), (A, 3, "z"))
     bench.publish((A, 4, "y" * 60), (A, 5, "z"))
-    arrivals = await tail.arrivals()
+    polled = await tail.poll()
 
-    assert [len(batch) for batch in arrivals.batches] == [1]
-    assert arrivals.dropped_count == 4
-    assert [t for b in arrivals.dropped for t in b.timestamp_ns.tolist()] == [2, 3, 4]
+    assert [len(batch) for batch in polled.batches] == [1]
+    assert polled.dropped_count == 4
+    assert [t for b in polled.dropped for t in b.timestamp_ns.tolist()] == [2, 3, 4]
     bench.publish((A, 6, "z"))
     assert await rows_of(tail) == [(A, 6, "z")]
 
@@ -221,9 +221,9 @@ async def test_dropped_entries_are_listed_for_each_selector(monkeypatch):
     for at, labels in enumerate([B] * 5 + [A] * 2):
         bench.publish((labels, at, "x"))
 
-    arrivals = await tail.arrivals()
-    assert arrivals.dropped_count == 5
-    assert [t for b in arrivals.dropped for t in b.timestamp_ns.tolist()] == [1, 2, 6]
+    polled = await tail.poll()
+    assert polled.dropped_count == 5
+    assert [t for b in polled.dropped for t in b.timestamp_ns.tolist()] == [1, 2, 6]
 
 
 async def test_empty_queue_accepts_a_batch_larger_than_its_limit(monkeypatch):
@@ -240,7 +240,7 @@ async def test_tail_can_be_read_again_after_a_wait_timed_out():
     bench = TailBench()
     tail = bench.follow(APP_A)
     with pytest.raises(TimeoutError):
-        await asyncio.wait_for(tail.arrivals(), 0.001)
+        await asyncio.wait_for(tail.poll(), 0.001)
 
     bench.publish((A, 1, "one"))
 

@@ -174,7 +174,7 @@ def read_in_pairs():
     return Synchronized
 
 
-def test_large_fragments_are_evaluated_on_all_workers(run):
+def test_large_fragments_are_evaluated_on_all_runners(run):
     synchronized = read_in_pairs()
 
     done = run([at(n * LARGE, LARGE, synchronized) for n in range(2)], Newest())

@@ -121,13 +121,13 @@ async def test_series_with_all_entries_deleted_are_not_listed():
     assert (names, values) == (["app", "env"], ["web"])
 
 
-async def test_series_are_checked_while_all_workers_are_busy():
-    """The check may wait for other members, which may be waiting for our workers."""
+async def test_series_are_checked_while_all_runners_are_busy():
+    """The check may wait for other members, which may be waiting for our runners."""
     setup, may_end = Setup(), threading.Event()
     executor = QueryExecutor(threads_count=1, concurrent_max=1, outstanding_max=1)
     setup.sources = replace(setup.sources, coordinate=executor.coordinate)
     setup.delete('{app="web"} |= "secret"')
-    busy = executor.threads_of("t").workers.submit(may_end.wait, 30)
+    busy = executor.threads_of("t").runners.submit(may_end.wait, 30)
     executor.serve_loop()
     await setup.lines()  # loads the tombstones
 

@@ -48,7 +48,7 @@ async def received(tail, rows):
     found = []
     async with asyncio.timeout(30):
         while len(found) < rows:
-            for batch in (await tail.arrivals()).batches:
+            for batch in (await tail.poll()).batches:
                 found += rows_of(batch)
     return found
 

@@ -8,7 +8,7 @@ from prometheus_client import CollectorRegistry
 from test_querier import API, NOW, WEB, FakeIngester, FakeStore, S, entries
 
 from loki_py.base.runtime.clock import ManualClock
-from loki_py.cluster.protocols import Arrivals
+from loki_py.cluster.protocols import NewEntries
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.errors import QueryInvalid, RequestRejected, Unavailable
 from loki_py.logql.exec.tail_leaf import TailEvaluator
@@ -47,7 +47,7 @@ class FakeFeed:
     async def begun(self):
         """Return at once, because the fake tail is ready as soon as it is created."""
 
-    async def arrivals(self):
+    async def poll(self):
         if self.sent_count and self.queue.empty():
             self.drained.set()
         if isinstance(found := await self.queue.get(), Exception):
@@ -60,7 +60,7 @@ class FakeFeed:
     def send(self, *batches, dropped=()):
         self.sent_count += 1
         count = sum(map(len, dropped))
-        self.queue.put_nowait(Arrivals(batches, dropped, count))
+        self.queue.put_nowait(NewEntries(batches, dropped, count))
 
 
 class Setup:

@@ -9,7 +9,7 @@ from fakes.rings import instance
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.ring.desc import InstanceState
 from loki_py.ring.encoding import encode
-from loki_py.ring.holders import DataRing
+from loki_py.ring.holders import HolderRing
 from loki_py.ring.settings import RingSettings
 
 SETTINGS = RingSettings("ingester")
@@ -22,7 +22,7 @@ def kv():
 
 @pytest.fixture
 async def ring(kv):
-    ring = DataRing(kv, SETTINGS, clock=ManualClock())
+    ring = HolderRing(kv, SETTINGS, clock=ManualClock())
     await ring.start()
     yield ring
     await ring.stop()
@@ -38,7 +38,7 @@ async def register(kv, *instances):
     await kv.write({SETTINGS.instance_key(i.instance_id): encode(i) for i in instances})
 
 
-async def claim(kv, name):
+async def hold(kv, name):
     await kv.write({SETTINGS.of_holders.instance_key(name): encode(instance(name))})
 
 
@@ -47,7 +47,7 @@ def ids(instances):
 
 
 async def test_live_holder_is_queried_and_not_missing(kv, ring):
-    await claim(kv, "a")
+    await hold(kv, "a")
     await register(kv, instance("a", tokens=[1]))
     await until(lambda: ring.holders and ring.ring.instances)
 
@@ -57,7 +57,7 @@ async def test_live_holder_is_queried_and_not_missing(kv, ring):
 
 async def test_holder_without_a_ring_entry_counts_as_missing(kv, ring):
     """The ring entry expires with its lease, but the data is still on the disk."""
-    await claim(kv, "a")
+    await hold(kv, "a")
     leaving = instance("a", tokens=[1], state=InstanceState.LEAVING)
     await register(kv, leaving, instance("b", tokens=[2]))
     await kv.delete(SETTINGS.instance_key("a"))
@@ -70,7 +70,7 @@ async def test_holder_without_a_ring_entry_counts_as_missing(kv, ring):
 
 async def test_restarting_holder_is_listed_as_missing_only_once(kv, ring):
     """Both its holder key and its PENDING ring entry with tokens mark it as missing."""
-    await claim(kv, "a")
+    await hold(kv, "a")
     pending = instance("a", tokens=[1], state=InstanceState.PENDING)
     await register(kv, pending)
     await until(lambda: ring.holders and ring.ring.instances)
@@ -79,7 +79,7 @@ async def test_restarting_holder_is_listed_as_missing_only_once(kv, ring):
 
 
 async def test_released_holder_is_not_missing(kv, ring):
-    await claim(kv, "a")
+    await hold(kv, "a")
     await until(lambda: ring.holders)
     await ring.writes.release(instance("a"))
     await until(lambda: not ring.holders)
@@ -88,7 +88,7 @@ async def test_released_holder_is_not_missing(kv, ring):
 
 
 async def test_read_quorum_no_longer_expects_a_forgotten_instance(kv, ring):
-    await claim(kv, "a")
+    await hold(kv, "a")
     await register(kv, instance("a", tokens=[1]))
     await until(lambda: ring.holders and ring.ring.instances)
     await ring.forget("a")
@@ -99,7 +99,7 @@ async def test_read_quorum_no_longer_expects_a_forgotten_instance(kv, ring):
 
 async def test_ring_whose_holders_are_not_known_is_not_ready(kv):
     kv.is_reachable = False
-    ring = DataRing(kv, SETTINGS, clock=ManualClock())
+    ring = HolderRing(kv, SETTINGS, clock=ManualClock())
     await ring.start()
 
     assert "ring is not loaded" in ring.reason_not_ready()

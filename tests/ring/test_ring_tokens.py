@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from loki_py.ring.lookup import build_table
-from loki_py.ring.tokens import choose_tokens, claim_tokens, shares_of
+from loki_py.ring.tokens import choose_tokens, shares_of, take_tokens
 
 STREAMS_COUNT = 100_000
 EVEN_RATIO_MAX = 0.20
@@ -152,7 +152,7 @@ def test_crowded_ring_still_has_tokens_for_a_new_instance():
 def test_previous_tokens_are_reclaimed():
     old = ten()[3].tokens
 
-    assert claim_tokens(
+    assert take_tokens(
         "ingester-3", count=128, previous=old, peers={}, taken=frozenset()
     ) == tuple(old)
 
@@ -161,7 +161,7 @@ def test_old_tokens_that_others_took_are_replaced():
     old = ten()[3].tokens
     taken = frozenset(old[:10])
 
-    claimed = claim_tokens(
+    claimed = take_tokens(
         "x", count=128, previous=old, peers={"y": old[:10]}, taken=taken
     )
 

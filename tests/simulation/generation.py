@@ -82,7 +82,7 @@ THRESHOLDS = {
     "compaction.windows.PACK_BYTES_MIN": (10 << 10, 20 << 10),
     "distributor.preparer.INLINE_BYTES_MAX": (0, 1_000),
     "ingester.cutter.INDEXED_AT_ONCE_MAX": (1,),
-    "ingester.head.ARRIVALS_MAX": (3,),
+    "ingester.head.STAGED_MAX": (3,),
     "ingester.head.LONG_BYTES": (500,),
     "ingester.head.SECTION_BYTES": (300, 2_000),
     "ingester.hot_tier.HOT_FILES_MIN": (2,),

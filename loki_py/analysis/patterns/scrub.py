@@ -3,7 +3,7 @@
 A pattern does not say which lines it counted, so a filter cannot be applied to it. A
 delete request therefore removes all patterns of its streams in its time range.
 
-Blocking; called on a worker thread.
+Blocking; called on a pool thread.
 """
 
 import hashlib

@@ -1,6 +1,6 @@
 """Store pattern counts in the object store, buffering them on the local disk.
 
-Blocking; called on worker threads. Files never change, so recently read files are
+Blocking; called on pool threads. Files never change, so recently read files are
 cached, up to a limit. Damaged files are reported and never used.
 """
 

@@ -12,7 +12,7 @@ from loki_py.config.security_schema import IssuerConfig, RoleConfig, ScopeName
 from loki_py.model.matchers import Matcher, MatchType, literal_regex
 from loki_py.model.problems import listed
 
-Claims: TypeAlias = Mapping[str, Any]
+JwtClaims: TypeAlias = Mapping[str, Any]
 
 ROLE_ID_BYTES = 6
 NAME_CHARS_MAX = 256
@@ -92,7 +92,7 @@ class Roles:
         self._roles = [Role.of(each) for each in config.roles]
         self._claims = {each.claim for role in self._roles for each in role.wanted}
 
-    def identity_of(self, *sources: Claims) -> Identity:
+    def identity_of(self, *sources: JwtClaims) -> Identity:
         """Match the claims of a token, and after them any others about its subject."""
         config = self._config
         values = {name: self._values_of(sources, name) for name in self._claims}
@@ -108,14 +108,14 @@ class Roles:
         name, scopes = _as_text(name[:NAME_CHARS_MAX]), _SCOPES.intersection(words)
         return Identity(name, tuple(role_ids), tenants, scopes, subject)
 
-    def lacks_claims(self, claims: Claims) -> bool:
+    def lacks_claims(self, claims: JwtClaims) -> bool:
         """Return whether another source could add to the identity."""
         config = self._config
         scopes_claim = config.scopes_claim if config.tenants_claim else ""
         names = {*self._claims, config.name_claim, config.tenants_claim, scopes_claim}
         return not all(self._values_of([claims], name) for name in names - {""})
 
-    def described(self, *sources: Claims) -> str:
+    def described(self, *sources: JwtClaims) -> str:
         """Return what a user has in the claims that give rights, but not what they ask.
 
         The user reads this text, and may be anyone whom the provider knows.
@@ -146,7 +146,7 @@ class Roles:
         names, issuer = [role.name for role in roles], self._config.issuer
         return Principal(identity.name, grants, issuer, names, identity.subject)
 
-    def _values_of(self, sources: Sequence[Claims], name: str) -> frozenset[str]:
+    def _values_of(self, sources: Sequence[JwtClaims], name: str) -> frozenset[str]:
         """Return the values of a claim in the first source that has any.
 
         Anyone can enter any email address at some providers, so `email` counts only if
@@ -162,7 +162,7 @@ class Roles:
         return frozenset()
 
 
-def _values_at(claims: Claims, path: str) -> Iterator[str]:
+def _values_at(claims: JwtClaims, path: str) -> Iterator[str]:
     """Yield the values of a claim as strings; dots in its name may be nesting."""
     for name, value in claims.items():
         if name == path:

@@ -6,7 +6,7 @@ from functools import partial
 from hashlib import sha256
 from typing import NamedTuple
 
-from loki_py.api.auth.claims import Claims, Roles
+from loki_py.api.auth.claims import JwtClaims, Roles
 from loki_py.api.auth.discovery import Discovery
 from loki_py.api.auth.keys import ALGORITHMS, Key, KeyFile, keys_for
 from loki_py.api.auth.rights import Principal
@@ -42,7 +42,7 @@ class Issuer:
     source: KeyFile | Discovery
     roles: Roles
 
-    def claims_of(self, token: str, *, audience: str, claim: str = "aud") -> Claims:
+    def claims_of(self, token: str, *, audience: str, claim: str = "aud") -> JwtClaims:
         """Check a token's signature, issuer, audience and times; return its claims.
 
         Args:
@@ -130,7 +130,7 @@ class JwtVerifier:
         raise errors[0] if errors else _refused("tokens of its issuer are not accepted")
 
 
-def _unverified(token: str) -> tuple[Claims, Claims]:
+def _unverified(token: str) -> tuple[JwtClaims, JwtClaims]:
     """Return the header and the claims, which anyone may have written."""
     import jwt  # noqa: PLC0415  # slow to import, and needed only for JWTs
 

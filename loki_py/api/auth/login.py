@@ -14,7 +14,7 @@ from urllib.parse import urljoin
 
 import msgspec
 
-from loki_py.api.auth.claims import Claims, Identity
+from loki_py.api.auth.claims import Identity, JwtClaims
 from loki_py.api.auth.cookies import fits_cookie
 from loki_py.api.auth.discovery import FETCH_S_MAX, Discovery, Endpoints, tls_context_of
 from loki_py.api.auth.issuers import Issuer, KeyUnknown
@@ -201,7 +201,9 @@ class Login:
             raise AccessDenied(reason, status=502) from None
         return tokens
 
-    async def _claims_of(self, tokens: Mapping[str, Any], attempt: Attempt) -> Claims:
+    async def _claims_of(
+        self, tokens: Mapping[str, Any], attempt: Attempt
+    ) -> JwtClaims:
         import jwt  # noqa: PLC0415  # slow to import
         from authlib.oidc.core import CodeIDToken  # noqa: PLC0415  # an extra
         from joserfc.errors import JoseError  # noqa: PLC0415
@@ -226,11 +228,12 @@ class Login:
         return claims
 
     async def _more_claims(
-        self, claims: Claims, tokens: Mapping[str, Any]
-    ) -> tuple[Claims, str]:
+        self, claims: JwtClaims, tokens: Mapping[str, Any]
+    ) -> tuple[JwtClaims, str]:
         """Return the claims of UserInfo if they are needed, and why that failed.
 
-        Claims only ever add rights, so after a failure the login goes on without them.
+        JwtClaims only ever add rights, so after a failure the login goes on without
+        them.
         """
         url = (await self._discovery.endpoints()).userinfo_endpoint
         subject, token = claims["sub"], tokens.get("access_token")

@@ -6,7 +6,7 @@ from typing import Any
 
 import msgspec
 
-from loki_py.api.auth.claims import Claims
+from loki_py.api.auth.claims import JwtClaims
 from loki_py.api.auth.discovery import DOCUMENT_BYTES_MAX
 from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.config.security_schema import check_secure_url
@@ -31,7 +31,7 @@ class UserInfo:
 
     async def claims_of(
         self, subject: str, url: str, access_token: str, tls: ssl.SSLContext
-    ) -> Claims:
+    ) -> JwtClaims:
         """Return the claims of the user whose ID token has this `sub`.
 
         Raises: ValueError, whose message has neither the token nor the response.

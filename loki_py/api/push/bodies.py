@@ -16,7 +16,7 @@ from loki_py.wire.bodies import Decoder, PlainBody
 SMALL_BYTES_MAX = 2 << 20
 """The maximum decompressed size of a body that is decoded in the server process.
 
-Larger bodies are decoded in a worker process; see `large_bodies`.
+Larger bodies are decoded in a child process; see `large_bodies`.
 """
 
 SMALL_EXPANDED_BYTES_MAX = 32 << 20
@@ -50,7 +50,7 @@ class _PushReservation(BodyReservation):
 
 @dataclass(frozen=True, slots=True)
 class PushCaps:
-    """The size limits of push bodies, and the worker process for large bodies."""
+    """The size limits of push bodies, and the child process for large bodies."""
 
     body_bytes_max: int
     decoded_bytes_max: int

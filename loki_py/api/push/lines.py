@@ -24,7 +24,7 @@ from loki_py.api.push.handler import (
 from loki_py.api.push.lines_parameters import LinesParameters
 from loki_py.base.encoding.compression import chunks_of
 from loki_py.base.encoding.expansion import Expansion
-from loki_py.base.runtime.scheduler import WORKER_NICENESS, FairThreadPool
+from loki_py.base.runtime.scheduler import POOL_NICENESS, FairThreadPool
 from loki_py.cluster.protocols import TOO_FAR_BEHIND
 from loki_py.config.limits import Limits, Overrides
 from loki_py.distributor.rate_limits import Charge
@@ -60,7 +60,7 @@ class _LinesSubmit:
         self._distributor, self._clock, self._caps = distributor, context.clock, caps
         self._overrides = overrides
         self._threads = FairThreadPool(
-            THREADS, each_max=1, name="lines", niceness=WORKER_NICENESS
+            THREADS, each_max=1, name="lines", niceness=POOL_NICENESS
         )
 
     async def __call__(

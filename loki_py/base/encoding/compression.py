@@ -1,7 +1,7 @@
 """Decompress request bodies within a size limit.
 
 The limit applies to the decompressed size and is enforced during decompression, so a
-decompression bomb costs at most the limit, whatever its headers claim.
+decompression bomb costs at most the limit, whatever its headers declare.
 """
 
 import io
@@ -19,7 +19,7 @@ from loki_py.errors import BodyTooLarge, ValidationFailed
 
 CHUNK_BYTES = 1 << 20
 SNAPPY_RATIO_MAX = 32
-"""The highest plausible snappy ratio; a header that claims more is corrupt.
+"""The highest plausible snappy ratio; a header that declares more is corrupt.
 
 A snappy element expands 3 bytes to at most 64.
 """
@@ -77,10 +77,10 @@ def _identity(body: bytes, expansion: Expansion) -> Iterator[bytes]:
 
 def _snappy(body: bytes, expansion: Expansion) -> Iterator[bytes]:
     with suppress(cramjam.DecompressionError):
-        claimed = cramjam.snappy.decompress_raw_len(body)
-        if claimed > expansion.bytes_max or claimed <= len(body) * SNAPPY_RATIO_MAX:
-            expansion.add(claimed)
-            whole = io.BytesIO(bytes(claimed))
+        declared = cramjam.snappy.decompress_raw_len(body)
+        if declared > expansion.bytes_max or declared <= len(body) * SNAPPY_RATIO_MAX:
+            expansion.add(declared)
+            whole = io.BytesIO(bytes(declared))
             with whole.getbuffer() as target:
                 cramjam.snappy.decompress_raw_into(body, target)
             yield whole.getvalue()

@@ -34,7 +34,7 @@ from loki_py.errors import BadChecksum, CorruptData, TruncatedData
 FRAME_ALIGNMENT = 8
 FRAME_HEADER_BYTES = 16
 FRAME_PAYLOAD_BYTES_MAX = 256 << 20
-"""The maximum payload size; a header that claims more is rejected as corrupt."""
+"""The maximum payload size; a header that declares more is rejected as corrupt."""
 
 FRAME_KIND_MIN = 1
 """Kind 0 is never used, so that zeros cannot pass as a frame."""

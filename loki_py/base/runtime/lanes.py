@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager
 from functools import partial
 from typing import ParamSpec, TypeVar
 
-from loki_py.base.runtime.scheduler import WORKER_NICENESS
+from loki_py.base.runtime.scheduler import POOL_NICENESS
 from loki_py.base.system.linux import lower_thread_priority
 
 P = ParamSpec("P")
@@ -55,7 +55,7 @@ class Lanes:
         """Do a blocking step of an admitted job."""
         if self._threads is None:
             self._threads = ThreadPoolExecutor(
-                JOBS_MAX, self._name, lower_thread_priority, (WORKER_NICENESS,)
+                JOBS_MAX, self._name, lower_thread_priority, (POOL_NICENESS,)
             )
         step = partial(work, *args, **options)
         return await asyncio.get_running_loop().run_in_executor(self._threads, step)

@@ -38,8 +38,8 @@ HELD_PER_FREE = 3
 TENANTS_AT_ONCE = 8
 """The total size of a pool of threads or slots, as a multiple of one tenant's limit."""
 
-WORKER_NICENESS = 5
-"""The niceness added to worker threads.
+POOL_NICENESS = 5
+"""The niceness added to pool threads.
 
 If all cores are busy, the event loop and the WAL thus run before queries and flushes.
 """
@@ -469,7 +469,7 @@ class LoopExecutor(ThreadPoolExecutor):
 
     def __init__(self, pool: FairThreadPool) -> None:
         super().__init__(
-            loop_threads_count(), "loop", lower_thread_priority, (WORKER_NICENESS,)
+            loop_threads_count(), "loop", lower_thread_priority, (POOL_NICENESS,)
         )
         self._tenants = pool
 

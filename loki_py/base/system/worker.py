@@ -1,4 +1,4 @@
-"""Worker processes: a child that answers pickled requests over pipes.
+"""Child processes that answer pickled requests over pipes.
 
 Each pair of pipes carries one call at a time, and has its own thread in the child. The
 first pair is the child's standard input and output; its arguments name the others.
@@ -7,7 +7,7 @@ Arrays and buffers are sent out of band, so neither side copies them under the G
 
     message := count:u64le  size:u64le[count]  pickle  buffer*
 
-A worker exits when its standard input closes, so it never outlives its parent for long.
+A child exits when its standard input closes, so it never outlives its parent for long.
 """
 
 import os
@@ -29,7 +29,7 @@ _SIZE = struct.Struct("<Q")
 _of_thread = threading.local()
 
 
-class WorkerLost(Unavailable):
+class ChildLost(Unavailable):
     """The process ended before it responded. The next call starts a new one."""
 
 
@@ -89,8 +89,8 @@ def _opened(reading: int, writing: int) -> _Pipes:
     return _Pipes(os.fdopen(reading, "rb", 0), os.fdopen(writing, "wb", 0))
 
 
-class Worker:
-    """The parent's handle on a worker process, which starts at the first call.
+class ChildProcess:
+    """The parent's handle on a child process, which starts at the first call.
 
     Args:
         module: the module that the child runs as its main module; it must call `serve`.
@@ -117,7 +117,7 @@ class Worker:
         Args:
             callback: runs on this thread whenever the handler uses `call_back`.
 
-        Raises: what the handler raised; WorkerLost; NotReady after `close`.
+        Raises: what the handler raised; ChildLost; NotReady after `close`.
         """
         child, first = self._running()
         _, pipes = taken = first or child.idle.get()
@@ -129,7 +129,7 @@ class Worker:
                 _write(pipes.writing, _outcome_of(callback, response.argument))
         except (OSError, EOFError, ValueError):  # ValueError: pipes closed by `stop`
             child.kill()
-            raise WorkerLost(f"the process {self._command[-1]} ended") from None
+            raise ChildLost(f"the process {self._command[-1]} ended") from None
         finally:
             child.idle.put(taken)
             if child.process.returncode is not None:
@@ -206,7 +206,7 @@ def call_back(argument: object) -> None:
 def _outcome_of(handle: Callable[[Any], object], request: object) -> object:
     try:
         return handle(request)
-    except Exception as error:  # noqa: BLE001  # `Worker.call` raises it
+    except Exception as error:  # noqa: BLE001  # `ChildProcess.call` raises it
         # A reference cycle through the traceback would keep the handler's buffers.
         return error.with_traceback(None)
 

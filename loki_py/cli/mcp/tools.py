@@ -187,8 +187,8 @@ def _line(entry: Entry, line_bytes: int) -> dict[str, Any]:
 def _context(entry: Entry) -> dict[str, Any]:
     """Return an entry's trace id, and the first labels that its line does not show."""
     known = {**entry.labels, **entry.metadata}
-    holders = filter(_IS_TRACE.search, known)
-    ids = [known[n] for n in sorted(holders, key=lambda n: "trace" not in n.lower())]
+    fields = filter(_IS_TRACE.search, known)
+    ids = [known[n] for n in sorted(fields, key=lambda n: "trace" not in n.lower())]
     ids += _TRACE_IN_LINE.findall(entry.line)
     names = [n for n, v in known.items() if v not in entry.line and v not in ids]
     names = [name for name in names if name not in {SERVICE, DETECTED_LEVEL}]

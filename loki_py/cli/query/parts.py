@@ -98,14 +98,14 @@ class Parts:
         """
         parts = self._parts
         requests = self._divided(request) if parts.workers > 1 else [request]
-        with ThreadPoolExecutor(min(parts.workers, len(requests))) as workers:
-            tasks = [workers.submit(self._part, part) for part in requests]
+        with ThreadPoolExecutor(min(parts.workers, len(requests))) as threads:
+            tasks = [threads.submit(self._part, part) for part in requests]
             try:
                 for task in tasks:
                     self._merge(task)
             except BaseException:
                 self._stopped.set()
-                workers.shutdown(cancel_futures=True)
+                threads.shutdown(cancel_futures=True)
                 raise
 
     def _divided(self, request: RangeQuery) -> list[RangeQuery]:

@@ -19,7 +19,7 @@ from loki_py.cluster.proofs.store import StoreProof
 from loki_py.errors import LokiError
 from loki_py.ring import reports
 from loki_py.ring.desc import InstanceState, Report
-from loki_py.ring.holders import DataRing
+from loki_py.ring.holders import HolderRing
 from loki_py.ring.lifecycler import Lifecycler
 from loki_py.ring.reports import Misconfiguration
 from loki_py.ring.watcher import RingWatcher
@@ -43,7 +43,7 @@ class Reporter(TaskService):
         probes: None if this process calls no ingesters, and so may be unable to.
     """
 
-    ring: DataRing
+    ring: HolderRing
     processes: RingWatcher
     own: Lifecycler
     clock: Clock

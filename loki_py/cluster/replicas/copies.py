@@ -11,7 +11,7 @@ from loki_py.base.runtime.logs import logger_of
 from loki_py.cluster.protocols import LocalCopies
 from loki_py.errors import LokiError
 from loki_py.ring.desc import InstanceDesc
-from loki_py.ring.holders import DataRing
+from loki_py.ring.holders import HolderRing
 
 log = logger_of("compactor")
 
@@ -20,7 +20,7 @@ log = logger_of("compactor")
 class ReplicatedCopies:
     """A `LocalCopies` that calls all ingesters at once."""
 
-    ring: DataRing
+    ring: HolderRing
     client_of: Callable[[InstanceDesc], LocalCopies]
 
     async def evict(

@@ -1,4 +1,4 @@
-"""Collect partial results from worker threads into messages to send."""
+"""Collect partial results from pool threads into messages to send."""
 
 import asyncio
 import threading

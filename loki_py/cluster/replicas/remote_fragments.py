@@ -61,7 +61,7 @@ class RemoteSelection:
 
     Attributes:
         header: the peer's response to the scan.
-        wait_s_max: how long a worker thread waits for a response; must exceed the
+        wait_s_max: how long a pool thread waits for a response; must exceed the
             deadline of the call.
     """
 

@@ -144,13 +144,13 @@ class LeafRunner(Protocol):
     """Works for queriers in other processes, within our limits on queries."""
 
     async def call(self, tenant: str, work: Callable[[], T]) -> T:
-        """Do short work on a worker of the tenant, before its queued work."""
+        """Do short work on a runner of the tenant, before its queued work."""
         ...
 
     def holding(
         self, tenant: str, read: Callable[[], EntryBatch]
     ) -> AbstractAsyncContextManager[EntryBatch]:
-        """Read rows on a worker, and reserve their memory until the block ends.
+        """Read rows on a runner, and reserve their memory until the block ends.
 
         Raises: LimitExceeded if there is no memory, and the errors of `read`.
         """

@@ -10,7 +10,7 @@ from loki_py.base.runtime.clock import Clock
 from loki_py.base.time_units import HOUR_NS, NS_PER_S
 from loki_py.cluster.status.members import ListedMember, members_of
 from loki_py.ring.heartbeats import Heartbeats
-from loki_py.ring.holders import DataRing
+from loki_py.ring.holders import HolderRing
 from loki_py.ring.identity import OwnIdentity
 from loki_py.ring.reports import Misconfiguration, current
 from loki_py.ring.status import ClusterStatus, losses_in, releases_of, repairs_in
@@ -29,7 +29,7 @@ class RingsStatus:
         etcd: its endpoints.
     """
 
-    ingesters: DataRing
+    ingesters: HolderRing
     processes: RingWatcher
     compactors: RingWatcher
     heartbeats: Heartbeats

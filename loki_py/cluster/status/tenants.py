@@ -11,7 +11,7 @@ import msgspec
 from loki_py.cluster.protocols import InstanceLost
 from loki_py.cluster.replicas.collection import ClaimSource
 from loki_py.ring.affected import Affected, affected_by
-from loki_py.ring.holders import DataRing
+from loki_py.ring.holders import HolderRing
 from loki_py.ring.lookup import ReplicaTable
 from loki_py.ring.replication import ReadOutcome, ReadTracker
 
@@ -43,7 +43,7 @@ class TenantsStatus:
             pushes, and so does not know the shards.
     """
 
-    ring: DataRing
+    ring: HolderRing
     claims: ClaimSource
     shard_of: Callable[[ReplicaTable, str], ReplicaTable] | None
 

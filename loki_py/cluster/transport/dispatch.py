@@ -53,7 +53,7 @@ class Calls(Protocol):
     def methods(self) -> Mapping[str, Method]: ...
 
     def close(self) -> None:
-        """Wait for the component's worker threads to finish. Blocking."""
+        """Wait for the component's pool threads to finish. Blocking."""
 
 
 class Callee(Protocol):
@@ -64,7 +64,7 @@ class Callee(Protocol):
         """See `InstanceDesc.identity`."""
 
     def is_outdated(self, stamp: str) -> bool:
-        """See `DataRing.is_outdated`."""
+        """See `HolderRing.is_outdated`."""
 
     def note_probe(self, address: str) -> None:
         """Record that another process has reached us at this address."""

@@ -76,7 +76,7 @@ class CallerIdentity:
     Attributes:
         placement: sent with each push. If its replication factor is above 1, `select`
             calls also request range digests.
-        stamp: returns `DataRing.stamp`; None for calls that do not rely on the ring.
+        stamp: returns `HolderRing.stamp`; None for calls that do not rely on the ring.
     """
 
     placement: Placement

@@ -19,7 +19,7 @@ from dataclasses import dataclass, field
 import numpy as np
 
 from loki_py.base.runtime.tasks import Tasks
-from loki_py.cluster.protocols import Arrivals, EntryFeed, Subscription
+from loki_py.cluster.protocols import EntryFeed, NewEntries, Subscription
 from loki_py.cluster.replicas.remote_fragments import Peer
 from loki_py.cluster.transport.dispatch import Method
 from loki_py.cluster.transport.grpc_calls import failures_of
@@ -49,7 +49,7 @@ _EMPTY_UPDATE = encode_update(_NOTHING)
 
 @dataclass(slots=True)
 class _Session:
-    """A subscription, and the messages that are left of its last arrivals."""
+    """A subscription, and the messages that are left of its last poll."""
 
     tenant: str
     subscription: Subscription
@@ -89,8 +89,8 @@ class TailCalls:
         if not session.unsent:
             with suppress(TimeoutError):
                 async with asyncio.timeout(POLL_WAIT_S):
-                    arrivals = await session.subscription.arrivals(known)
-                session.unsent += _messages_of(arrivals)
+                    polled = await session.subscription.poll(known)
+                session.unsent += _messages_of(polled)
         return session.unsent.popleft() if session.unsent else _EMPTY_UPDATE
 
     def _used(self, tenant: str, name: str) -> _Session:
@@ -111,21 +111,21 @@ class TailCalls:
             session.subscription.close()
 
 
-def _messages_of(arrivals: Arrivals) -> Iterator[bytes]:
+def _messages_of(polled: NewEntries) -> Iterator[bytes]:
     updates: list[tuple[EntryBatch, dict[str, int]]] = [
-        (part, {}) for batch in arrivals.batches for part in split_batch(batch)
+        (part, {}) for batch in polled.batches for part in split_batch(batch)
     ]
-    if arrivals.dropped_count:
+    if polled.dropped_count:
         updates.append(
-            (_NOTHING, {"dropped": arrivals.dropped_count, "is_dropped": True})
+            (_NOTHING, {"dropped": polled.dropped_count, "is_dropped": True})
         )
-    updates += [(batch, {"is_dropped": True}) for batch in arrivals.dropped]
+    updates += [(batch, {"is_dropped": True}) for batch in polled.dropped]
     for number, (batch, fields) in enumerate(updates, 1):
         has_more = number < len(updates)
         yield encode_update(batch, has_more=has_more, **fields)
 
 
-def _arrivals_in(messages: Sequence[bytes], labels: LabelCache) -> Arrivals:
+def _entries_in(messages: Sequence[bytes], labels: LabelCache) -> NewEntries:
     batches: list[EntryBatch] = []
     dropped: list[EntryBatch] = []
     dropped_count = 0
@@ -135,7 +135,7 @@ def _arrivals_in(messages: Sequence[bytes], labels: LabelCache) -> Arrivals:
         if header.batch.rows:
             batch = decode_update(header, payload, labels)
             (dropped if header.is_dropped else batches).append(batch)
-    return Arrivals(batches, dropped, dropped_count)
+    return NewEntries(batches, dropped, dropped_count)
 
 
 class PolledSubscription:
@@ -163,13 +163,13 @@ class PolledSubscription:
         with failures_of(self._peer.instance_id):
             self._session = decode_message(data, wire.FollowResponse)[0].session
 
-    async def arrivals(self, known: Keys = NO_KEYS) -> Arrivals:
+    async def poll(self, known: Keys = NO_KEYS) -> NewEntries:
         request = wire.PollRequest(self._tenant, self._session, KIND)
         with failures_of(self._peer.instance_id):
             messages = await self._peer.fetch("Poll", request, known.tobytes())
             while decode_message(messages[-1], wire.TailUpdate)[0].has_more:
                 messages += await self._peer.fetch("Poll", request)
-            return _arrivals_in(messages, self._labels)
+            return _entries_in(messages, self._labels)
 
     def close(self) -> None:
         if self._session:

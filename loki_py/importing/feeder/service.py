@@ -14,7 +14,7 @@ from prometheus_client import CollectorRegistry
 
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.metrics import Metrics
-from loki_py.base.runtime.scheduler import WORKER_NICENESS
+from loki_py.base.runtime.scheduler import POOL_NICENESS
 from loki_py.base.runtime.tasks import backoff_s, in_own_thread
 from loki_py.base.system.linux import lower_thread_priority
 from loki_py.errors import (
@@ -267,7 +267,7 @@ class Feeder:
     def _read_at_low_priority(
         self, reading: ObjectProgress, *, is_retry: bool
     ) -> ObjectOutcome:
-        lower_thread_priority(WORKER_NICENESS)
+        lower_thread_priority(POOL_NICENESS)
         return self._reader.read(reading, is_retry=is_retry)
 
     async def _store(self, tenant: str, batch: EntryBatch) -> BackfillResult:

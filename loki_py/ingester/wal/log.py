@@ -368,7 +368,7 @@ class Log:
             self._released.update(refs)
 
     def delete_released(self) -> None:
-        """Durably delete the released segments. Blocking; called on a worker thread.
+        """Durably delete the released segments. Blocking; called on a pool thread.
 
         Raises: OSError; the next call tries again.
         """

@@ -55,7 +55,7 @@ _SLACK = 8
 
 QUICK_ROWS_MAX = 1_000
 QUICK_BYTES_MAX = 1 << 20
-"""The maximum rows and bytes of a result that is built without a worker thread.
+"""The maximum rows and bytes of a result that is built without a pool thread.
 
 Such a result takes about a millisecond, if its only metadata is the log level.
 """

@@ -1,4 +1,4 @@
-"""Turn fetched scan tasks into partial results; the work of a leaf's workers."""
+"""Turn fetched scan tasks into partial results; the work of a leaf's runners."""
 
 import time
 from collections.abc import Hashable, Sequence

@@ -1,11 +1,11 @@
 """The threads and the admission of queries, shared fairly among tenants.
 
 Each tenant has four kinds of threads. Coordinators wait for the other three kinds,
-fetchers wait for the object store, callers wait for other processes, and workers only
+fetchers wait for the object store, callers wait for other processes, and runners only
 compute. No thread waits for its own kind, so a full pool cannot deadlock. Threads start
 when they are needed.
 
-Work for other processes uses the same workers and fetchers, which therefore must never
+Work for other processes uses the same runners and fetchers, which therefore must never
 wait for the query threads of another process. It has coordinators of its own, because
 those of our queries may all be waiting for the process that needs one.
 """
@@ -17,8 +17,8 @@ from functools import partial
 from typing import TypeVar
 
 from loki_py.base.runtime.scheduler import (
+    POOL_NICENESS,
     TENANTS_AT_ONCE,
-    WORKER_NICENESS,
     FairSemaphore,
     FairThreadPool,
     Job,
@@ -32,7 +32,7 @@ from loki_py.storage.fetch import REQUESTS_MAX
 T = TypeVar("T")
 
 CALLS_MIN = 8
-"""A tenant may make this many concurrent calls to ingesters, or one per worker if that
+"""A tenant may make this many concurrent calls to ingesters, or one per runner if that
 is more. The calls use the ingesters' CPU, so additional calls would only queue up."""
 
 LEAVES_MIN = 8
@@ -44,10 +44,10 @@ class QueryExecutor:
     """Runs the queries of one process.
 
     Args:
-        threads_count: workers of one tenant; 0 means one per core.
+        threads_count: runners of one tenant; 0 means one per core.
         concurrent_max: queries of one tenant that run at once; others are queued.
         outstanding_max: queries of one tenant that may be queued.
-        slots: those of the main process, in a worker process.
+        slots: those of the main process, in a worker.
         delegates: see `Threads`.
     """
 
@@ -61,12 +61,12 @@ class QueryExecutor:
         delegates: Delegates | None = None,
     ) -> None:
         self._delegates = delegates
-        self._workers_count = threads_count or usable_cores()
+        self._runners_count = threads_count or usable_cores()
         self._coordinators = _pool("leaf", max(LEAVES_MIN, 2 * concurrent_max))
         self._serving = _pool("served", LEAVES_MIN)
         self._fetchers = _pool("fetch", REQUESTS_MAX)
-        self._callers = _pool("call", max(CALLS_MIN, self._workers_count))
-        self._workers = _pool("querier", self._workers_count)
+        self._callers = _pool("call", max(CALLS_MIN, self._runners_count))
+        self._runners = _pool("querier", self._runners_count)
         self.slots = slots or FairSemaphore(
             concurrent_max * TENANTS_AT_ONCE,
             each_max=concurrent_max,
@@ -84,14 +84,14 @@ class QueryExecutor:
                 yield
 
     def threads_of(self, tenant: str) -> Threads:
-        pools = self._fetchers, self._callers, self._workers
-        fetchers, callers, workers = (pool.of(tenant) for pool in pools)
-        run_if_free = partial(self._workers.run_if_free, tenant)
+        pools = self._fetchers, self._callers, self._runners
+        fetchers, callers, runners = (pool.of(tenant) for pool in pools)
+        run_if_free = partial(self._runners.run_if_free, tenant)
         return Threads(
             fetchers,
             callers,
-            workers,
-            self._workers_count,
+            runners,
+            self._runners_count,
             run_if_free,
             self._delegates,
         )
@@ -107,25 +107,25 @@ class QueryExecutor:
     async def call(
         self, function: Callable[[], T], *, tenant: str = "", is_urgent: bool = False
     ) -> T:
-        """Call a function on a worker thread of the tenant.
+        """Call a function on a runner of the tenant.
 
         The tenant defaults to that of the current job. An urgent call is the next that
         starts.
         """
-        workers = self._workers.of(tenant, is_urgent=is_urgent)
-        return await asyncio.wrap_future(workers.submit(function))
+        runners = self._runners.of(tenant, is_urgent=is_urgent)
+        return await asyncio.wrap_future(runners.submit(function))
 
     def serve_loop(self) -> None:
-        """Run a request's `asyncio.to_thread` calls on its tenant's workers."""
-        asyncio.get_running_loop().set_default_executor(LoopExecutor(self._workers))
+        """Run a request's `asyncio.to_thread` calls on its tenant's runners."""
+        asyncio.get_running_loop().set_default_executor(LoopExecutor(self._runners))
 
     def close(self) -> None:
         """Wait for running work; queries that need more threads then fail."""
         coordinators = self._coordinators, self._serving
-        for pool in (*coordinators, self._fetchers, self._callers, self._workers):
+        for pool in (*coordinators, self._fetchers, self._callers, self._runners):
             pool.close()
 
 
 def _pool(name: str, each_max: int) -> FairThreadPool:
     count = each_max * TENANTS_AT_ONCE
-    return FairThreadPool(count, each_max=each_max, name=name, niceness=WORKER_NICENESS)
+    return FairThreadPool(count, each_max=each_max, name=name, niceness=POOL_NICENESS)

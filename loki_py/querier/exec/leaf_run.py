@@ -45,13 +45,13 @@ ROWS_MARGIN = 2
 """A leaf that may stop early plans tasks for this multiple of the rows that it expects
 to need."""
 
-EVALUATING_PER_WORKER = 3
-"""Maximum number of task groups per worker that are queued, running, or finished and
+EVALUATING_PER_THREAD = 3
+"""Maximum number of task groups per runner that are queued, running, or finished and
 waiting for earlier groups."""
 
 INLINE_ROWS_MAX = 8_192
 """The coordinator thread evaluates up to this many local rows itself, because handing
-them to a worker would cost more."""
+them to a runner would cost more."""
 
 PEER_ROW_BYTES = 256
 """Assumed size of a row from another process, until the row has arrived."""
@@ -62,22 +62,22 @@ batch has a fixed cost, and threads with small batches mostly wait for the GIL."
 
 FIRST_GROUP_SHARE = 1 / 2
 """The size of the first task group relative to a full group. A smaller group starts
-sooner, and leaves work for a second worker."""
+sooner, and leaves work for a second runner."""
 
 
 class Threads(NamedTuple):
     """A tenant's thread pools for object store requests, peer calls and computing.
 
     Attributes:
-        run_if_free: runs a function on the calling thread in place of an idle worker;
-            returns False if no worker is idle.
-        delegates: the worker processes of this store, if it has any.
+        run_if_free: runs a function on the calling thread in place of an idle runner;
+            returns False if no runner is idle.
+        delegates: the workers of this store, if it has any.
     """
 
     fetchers: Executor
     callers: Executor
-    workers: Executor
-    workers_count: int
+    runners: Executor
+    runners_count: int
     run_if_free: Callable[[Callable[[], None]], bool]
     delegates: Delegates | None = None
 
@@ -85,7 +85,7 @@ class Threads(NamedTuple):
         """Return the threads that should plan a pack; None for the coordinator."""
         if pack.waits:
             return self.fetchers
-        return self.workers if pack.rows_max > INLINE_ROWS_MAX else None
+        return self.runners if pack.rows_max > INLINE_ROWS_MAX else None
 
 
 class _Fetching(NamedTuple):
@@ -138,7 +138,7 @@ class LeafRun:
         self._threads = threads
         self._add = add or leaf.evaluator.add
         self._division = Division(threads.delegates, context.tenant, leaf.spec)
-        self._threads_count = threads.workers_count * self._division.processes_count
+        self._threads_count = threads.runners_count * self._division.processes_count
         self._queue = TaskQueue(leaf, context, threads.for_planning, self.stats)
         self._evaluation = Evaluation(leaf, context)
         self._fetching: deque[_Fetching] = deque()
@@ -233,7 +233,7 @@ class LeafRun:
             self._add_first()
 
     def _window_sizes(self, starting: Sequence[StartedTask] = ()) -> tuple[int, int]:
-        evaluating_max = self._threads_count * EVALUATING_PER_WORKER
+        evaluating_max = self._threads_count * EVALUATING_PER_THREAD
         if not self.leaf.stops_early:
             return REQUESTS_MAX, evaluating_max
         least = self._threads_count if self._falls_short(starting) else 1
@@ -321,7 +321,7 @@ class LeafRun:
         if is_cheap:
             evaluate()
         elif not (self._is_alone(group) and self._threads.run_if_free(evaluate)):
-            future = self._threads.workers.submit(evaluate)
+            future = self._threads.runners.submit(evaluate)
         self._evaluating.append(_Evaluating(group, future))
 
     def _is_alone(self, group: Sequence[StartedTask]) -> bool:
@@ -337,7 +337,7 @@ class LeafRun:
             self._evaluation.keep(group)
         elif is_delegated:
             self.context.result_of(
-                self._threads.workers.submit(self._evaluation.run, group)
+                self._threads.runners.submit(self._evaluation.run, group)
             )
         self._evaluating.popleft()
         for started in group:
@@ -393,7 +393,7 @@ def _share_of(started: StartedTask) -> float:
 
 
 def _is_cheap(tasks: Sequence[ScanTask]) -> bool:
-    """Return whether handing the tasks to a worker costs more than running them."""
+    """Return whether handing the tasks to a runner costs more than running them."""
     read = [
         t.fragment
         for t in tasks

@@ -66,7 +66,7 @@ def _unique_of_peer(
     digests = fragment.digests()
     if digests is None:
         return None
-    is_own = task.duplicates.claim(digests, fragment.origin, stats)
+    is_own = task.duplicates.assign(digests, fragment.origin, stats)
     if not is_own.any():
         stats.units_repeated += 1
         return no_rows(fragment.streams, columns)

@@ -1,6 +1,6 @@
 """Evaluate leaves for queriers in other processes: over an ingester, or over packs.
 
-These leaves are planned and run like local leaves, on the workers and within the memory
+These leaves are planned and run like local leaves, on the runners and within the memory
 budget of this process.
 
 Our own queries hold memory while they wait for other processes. If the work for those

@@ -79,7 +79,7 @@ class Sources:
         policy: hides streams from every method, and so from all that reads entries,
             series or labels.
         coordinate: calls a function of a tenant on a thread that may wait for other
-            processes, which a worker must not do.
+            processes, which a runner must not do.
         oldest_ns_of: the oldest timestamp that a tenant may read now; None for any.
     """
 

@@ -148,13 +148,13 @@ class TailHub:
     async def _run(self) -> None:
         try:
             while True:
-                arrivals = await self._subscription.arrivals()
-                listed_count = sum(map(len, arrivals.dropped))
-                self._dropped.inc(max(arrivals.dropped_count - listed_count, 0))
-                for batch in arrivals.dropped:
+                polled = await self._subscription.poll()
+                listed_count = sum(map(len, polled.dropped))
+                self._dropped.inc(max(polled.dropped_count - listed_count, 0))
+                for batch in polled.dropped:
                     for reader, streams in self._readers_in(batch):
                         reader.drop(batch, streams)
-                for batch in _small_ones_joined(arrivals.batches):
+                for batch in _small_ones_joined(polled.batches):
                     self._divide(batch)
                 await ticks.next_turn(ticks.TAILS_S)
         except LokiError as error:

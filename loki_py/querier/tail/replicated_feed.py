@@ -24,7 +24,7 @@ import numpy.typing as npt
 
 from loki_py.base.runtime.tasks import abandon_task, report_failure, supervise
 from loki_py.base.runtime.tracebacks import drop_tracebacks
-from loki_py.cluster.protocols import Arrivals, EntryFeed, InstanceLost, Subscription
+from loki_py.cluster.protocols import EntryFeed, InstanceLost, NewEntries, Subscription
 from loki_py.cluster.replicas.collection import ClaimSource
 from loki_py.cluster.replicas.source import ReadRing
 from loki_py.errors import LokiError, QuorumNotReached
@@ -147,7 +147,7 @@ class _ReplicatedSubscription:
         self._dropped: list[EntryBatch] = []
         self._dropped_count = 0
         self._error: LokiError | None = None
-        self._has_arrivals = asyncio.Event()
+        self._has_entries = asyncio.Event()
         self._changed = asyncio.Event()
         self._follow_new_instances()
         self._task = supervise(self._watch_ring, "tail", is_essential=False)
@@ -181,12 +181,12 @@ class _ReplicatedSubscription:
             if tracker.cleared <= before:
                 raise QuorumNotReached(tracker.reason_lost())
 
-    async def arrivals(self, known: Keys = NO_KEYS) -> Arrivals:  # noqa: ARG002
-        await self._has_arrivals.wait()
+    async def poll(self, known: Keys = NO_KEYS) -> NewEntries:  # noqa: ARG002
+        await self._has_entries.wait()
         if self._error is not None:
             raise self._error
-        self._has_arrivals.clear()
-        found = Arrivals(self._batches, self._dropped, self._dropped_count)
+        self._has_entries.clear()
+        found = NewEntries(self._batches, self._dropped, self._dropped_count)
         self._batches, self._dropped, self._dropped_count = [], [], 0
         return found
 
@@ -204,7 +204,7 @@ class _ReplicatedSubscription:
                 tracker = await self._check_claims()
             if tracker.outcome is ReadOutcome.LOST:
                 self._error = QuorumNotReached(tracker.reason_lost())
-                self._has_arrivals.set()
+                self._has_entries.set()
                 return
 
     def _follow_new_instances(self) -> None:
@@ -296,7 +296,7 @@ class _ReplicatedSubscription:
         async def receive() -> None:
             while True:
                 known = NO_KEYS if name == self._first() else self._recent.latest()
-                self._take(await subscription.arrivals(known))
+                self._take(await subscription.poll(known))
                 if name == (first := self._first()):
                     await ticks.next_turn(ticks.FIRST_REPLICA_S)
                 else:
@@ -314,10 +314,10 @@ class _ReplicatedSubscription:
         own_id = self._feed.own_id
         return own_id if own_id in self._live else min(self._live)
 
-    def _take(self, arrivals: Arrivals) -> None:
+    def _take(self, polled: NewEntries) -> None:
         """Queue entries; the hub takes them in each tick."""
-        self._batches += filter(len, map(self._recent.fresh, arrivals.batches))
-        self._dropped += arrivals.dropped
-        self._dropped_count += arrivals.dropped_count
+        self._batches += filter(len, map(self._recent.fresh, polled.batches))
+        self._dropped += polled.dropped
+        self._dropped_count += polled.dropped_count
         if self._batches or self._dropped_count:
-            self._has_arrivals.set()
+            self._has_entries.set()

@@ -43,7 +43,7 @@ from loki_py.querier.tail.hub import Part, Reader, TailHub
 from loki_py.querier.tail.ticks import TICK_S
 
 QUICK_UPDATES_MAX = 2
-"""A tail that is further behind evaluates its updates on a worker."""
+"""A tail that is further behind evaluates its updates on a runner."""
 
 OVERLAP_NS = 30 * NS_PER_S
 """For this long after the backlog was read, new entries are checked against the backlog
@@ -281,13 +281,13 @@ class TailSession:
             return evaluate()
         return await self._service.executor.call(evaluate, tenant=self._tenant)
 
-    def _dropped_of(self, arrivals: EntryQueue[Part]) -> Sequence[Dropped]:
-        if not arrivals.dropped_count:
+    def _dropped_of(self, queue: EntryQueue[Part]) -> Sequence[Dropped]:
+        if not queue.dropped_count:
             return ()
-        self._service.metrics.dropped.inc(arrivals.dropped_count)
+        self._service.metrics.dropped.inc(queue.dropped_count)
         return [
             Dropped(batch.streams[stream].pairs, timestamp_ns)
-            for batch in arrivals.dropped
+            for batch in queue.dropped
             for stream, timestamp_ns in zip(
                 batch.stream.tolist(), batch.timestamp_ns.tolist(), strict=True
             )

@@ -1,4 +1,4 @@
-"""Large push bodies are decoded in a worker process instead of the server process."""
+"""Large push bodies are decoded in a child process instead of the server process."""
 
 import gzip
 import json
@@ -30,7 +30,7 @@ def body_of(size):
 def bodies():
     large_bodies = LargeBodies()
     yield large_bodies
-    large_bodies._worker.close()
+    large_bodies._process.close()
 
 
 async def decoded(bodies, data, *, decoded_bytes_max=DECODED_MAX, **options):
@@ -40,21 +40,21 @@ async def decoded(bodies, data, *, decoded_bytes_max=DECODED_MAX, **options):
     return DecodedPush(await body.decoded(), body.holding.bytes_reserved)
 
 
-async def test_small_body_is_decoded_without_a_worker_process(bodies):
+async def test_small_body_is_decoded_without_a_child_process(bodies):
     result = await decoded(bodies, body_of(1_000_000))
 
     assert len(result.batch) == 1_000
-    assert bodies._worker._child is None
+    assert bodies._process._child is None
 
 
 @pytest.mark.slow
-async def test_large_body_is_decoded_in_a_worker_process(bodies):
+async def test_large_body_is_decoded_in_a_child_process(bodies):
     """The result and the errors are the same as in the server process."""
     body = body_of(2 * SMALL_BYTES_MAX)
     result = await decoded(bodies, body)
 
     in_process = PushDecoder().decode(body, decoded_bytes_max=DECODED_MAX, **FORMAT)
-    assert bodies._worker._child is not None
+    assert bodies._process._child is not None
     assert result.batch.line.equals(in_process.batch.line)
     assert result.batch.streams == in_process.batch.streams
     assert result.batch.timestamp_ns.tolist() == in_process.batch.timestamp_ns.tolist()
@@ -67,11 +67,11 @@ async def test_large_body_is_decoded_in_a_worker_process(bodies):
 
 
 @pytest.mark.slow
-async def test_dead_worker_process_is_replaced(bodies, monkeypatch):
+async def test_dead_child_process_is_replaced(bodies, monkeypatch):
     """The pending request fails with a retryable error."""
     body = body_of(2 * SMALL_BYTES_MAX)
     with monkeypatch.context() as patched:
-        patched.setattr(bodies._worker, "_command", ("false",))
+        patched.setattr(bodies._process, "_command", ("false",))
         with pytest.raises(Overloaded, match="exited"):
             await decoded(bodies, body)
 

@@ -1,4 +1,4 @@
-"""A worker process handles several calls at once, and all fail if it ends."""
+"""A child process handles several calls at once, and all fail if it ends."""
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from loki_py.base.system.worker import Worker, WorkerLost
+from loki_py.base.system.worker import ChildLost, ChildProcess
 
 CHILD = """
 from loki_py.base.system import worker
@@ -22,7 +22,7 @@ def open_files():
 def worker(tmp_path, monkeypatch):
     (tmp_path / "adding_child.py").write_text(CHILD)
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))
-    worker = Worker("adding_child", 100, calls_max=3)
+    worker = ChildProcess("adding_child", 100, calls_max=3)
     yield worker
     worker.close()
 
@@ -42,7 +42,7 @@ def test_ended_process_fails_all_calls_and_leaves_no_pipe_open(worker):
     all_running = threading.Barrier(2, action=worker.stop)
 
     def call(number):
-        with pytest.raises(WorkerLost):
+        with pytest.raises(ChildLost):
             worker.call(number, lambda _: all_running.wait(30))
 
     with ThreadPoolExecutor(2) as threads:

@@ -211,12 +211,12 @@ async def test_tail_goes_on_until_the_absent_claim_its_tenant(ring, monkeypatch)
     await tail.begun()
     await lookups(ring, 3)
     ring.ingesters["c"].tails[0].deliver(ENTRY)
-    assert len((await tail.arrivals()).batches) == 1
+    assert len((await tail.poll()).batches) == 1
 
     ring.claims.by_name["b"] = {"t": 1 << 62}  # it runs, but we cannot reach it
 
     with pytest.raises(QuorumNotReached):
-        await tail.arrivals()
+        await tail.poll()
     tail.close()
     with pytest.raises(QuorumNotReached):
         await (tail := following(ring.feed)).begun()
@@ -236,7 +236,7 @@ async def test_tail_checks_the_claims_of_ingesters_that_return(
     ring.claims.by_name |= dict.fromkeys("ab", {"t": 0} if took_pushes else {})
     await lookups(ring, 1)
     ring.ingesters["c"].tails[0].deliver(ENTRY)
-    (found,) = await asyncio.gather(tail.arrivals(), return_exceptions=True)
+    (found,) = await asyncio.gather(tail.poll(), return_exceptions=True)
 
     assert isinstance(found, QuorumNotReached) == took_pushes
     tail.close()

@@ -60,7 +60,7 @@ class Member:
 @EVERY_CALL
 async def test_call_waits_for_a_worker_of_the_tenant(method):
     member, may_end = Member(), threading.Event()
-    member.executor.threads_of("t").workers.submit(may_end.wait, 30)
+    member.executor.threads_of("t").runners.submit(may_end.wait, 30)
 
     serving = asyncio.create_task(member.serve(method))
 

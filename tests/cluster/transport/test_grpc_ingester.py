@@ -432,7 +432,7 @@ async def test_tail_gets_entries_and_drops_until_it_is_closed():
         remote.deliver(one, two)
         remote.deliver(dropped=(one,), dropped_count=5)
         while not (found and found[-1].dropped):
-            found.append(await tail.arrivals())
+            found.append(await tail.poll())
         tail.close()
         await until_closed(remote)
 
@@ -466,7 +466,7 @@ async def test_poll_brings_the_known_hashes_and_ends_even_without_entries(monkey
     async with served(ingester) as (client, _):
         await (tail := following(client)).begun()
 
-        assert not (await tail.arrivals(np.array([7, 9], np.uint64))).batches
+        assert not (await tail.poll(np.array([7, 9], np.uint64))).batches
         assert ingester.tails[0].known[0].tolist() == [7, 9]
 
 
@@ -477,7 +477,7 @@ async def test_subscription_that_is_not_polled_ends_and_is_not_resumed(monkeypat
         await (tail := following(client)).begun()
         await until_closed(ingester.tails[0])
 
-        for call in (tail.arrivals, tail.begun):
+        for call in (tail.poll, tail.begun):
             with pytest.raises(Unavailable, match="has ended"):
                 await call()
 
@@ -488,7 +488,7 @@ async def test_subscription_belongs_to_its_tenant():
         tail._tenant = "other"
 
         with pytest.raises(TenantInvalid):
-            await tail.arrivals()
+            await tail.poll()
 
 
 async def test_tail_of_a_stopped_instance_raises_instance_lost():
@@ -497,7 +497,7 @@ async def test_tail_of_a_stopped_instance_raises_instance_lost():
         await tail.begun()
         await server._server.stop(0)
         with pytest.raises(InstanceLost):
-            await tail.arrivals()
+            await tail.poll()
         tail.close()
 
 
