@@ -105,7 +105,8 @@ class Backfill:
         sender = Sender(tenant, FORMAT, limits.retention_period_ns, origin)
         sizes = batch.total_line_bytes(), batch.total_metadata_bytes()
         self._metrics.received(sender, Received(len(batch), *sizes))
-        tombstones, result = NO_TOMBSTONES, BackfillResult(tenant=tenant)
+        tombstones = NO_TOMBSTONES
+        result = BackfillResult(tenant=tenant)
         if self._tombstones is not None:
             await self._tombstones.prepare(tenant)
             tombstones = self._tombstones.of(tenant)

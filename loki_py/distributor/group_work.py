@@ -114,7 +114,8 @@ class GroupWork:
         for position, push in enumerate(pushes):
             if total_bytes >= PART_BYTES_MAX:
                 break
-            source, rules = push.source, rules_of(push.limits)
+            source = push.source
+            rules = rules_of(push.limits)
             if isinstance(source, EntryBatch):
                 joinable.setdefault(rules, []).append(_Opened(position, push, source))
                 total_bytes += source.held_bytes
@@ -147,7 +148,8 @@ class GroupWork:
         return self._outcomes_of(opened[:half]) + self._outcomes_of(opened[half:])
 
     def _joined_results(self, opened: Sequence[_Opened]) -> Sequence[Prepared]:
-        first, contents = opened[0].push, [each.content for each in opened]
+        first = opened[0].push
+        contents = [each.content for each in opened]
         if isinstance(first.source, EntryBatch):
             batches = [c for c in contents if isinstance(c, EntryBatch)]
             joined = JoinedBatch.concat([*map(JoinedBatch.of, batches)])

@@ -38,7 +38,8 @@ time could hide a younger entry.
 RETRY_NS = MINUTE_NS
 """After a listing has failed, it is not retried for this long."""
 
-LISTING_NS, LISTINGS_AT_ONCE = NS_PER_S, 10
+LISTING_NS = NS_PER_S
+LISTINGS_AT_ONCE = 10
 """On average there is at most one listing per LISTING_NS. After an outage the agents of
 all tenants send late entries, and must not cause as many requests to the bucket."""
 
@@ -81,7 +82,8 @@ class HiddenEntries(TaskService):
 
     def note(self, group: GroupBatch, result: PushResult) -> None:
         """Queue those parts of a written group that a tombstone may cover."""
-        times, starts = group.rows.timestamp_ns, group.row_edges[:-1]
+        times = group.rows.timestamp_ns
+        starts = group.row_edges[:-1]
         late_ns = self._clock.now_ns() - LATE_NS
         for part, oldest_ns in enumerate(np.minimum.reduceat(times, starts).tolist()):
             tenant = group.tenants[part]
@@ -109,7 +111,8 @@ class HiddenEntries(TaskService):
         return is_allowed and not self._tombstones.is_prepared(tenant)
 
     def _tombstones_of(self, tenant: str, batch: EntryBatch) -> Tombstones:
-        tombstones, times = self._tombstones.of(tenant), batch.timestamp_ns
+        tombstones = self._tombstones.of(tenant)
+        times = batch.timestamp_ns
         if not (tombstones and len(times)):
             return Tombstones()
         return tombstones.within(start_ns=int(times.min()), end_ns=int(times.max()) + 1)
@@ -141,7 +144,8 @@ class HiddenEntries(TaskService):
     def _report(self, tenant: str, request: Tombstone | None, entries: int) -> None:
         reason = "retention" if request is None else "delete_request"
         self._metrics.hidden(tenant, reason, entries)
-        cause, now_ns = (tenant, request and request.id), self._clock.monotonic_ns()
+        cause = (tenant, request and request.id)
+        now_ns = self._clock.monotonic_ns()
         logged_ns = self._logged_ns.get(cause)
         if logged_ns is not None and now_ns - logged_ns < LOG_NS:
             return

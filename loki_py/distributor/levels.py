@@ -68,7 +68,8 @@ class LevelDetector:
                 spelling becomes one of `level_words.LEVELS`; others stay as they are.
             is_default: `stated` yields to a field or a header in the line.
         """
-        count, (text, offsets) = len(line), buffers_of(line)
+        count = len(line)
+        text, offsets = buffers_of(line)
         given: tuple[object, ...] = _NULL, _NULL, _NULL, 0
         size_bytes = _NAME_BYTES_MAX * count
         if stated is not None:

@@ -98,7 +98,8 @@ def parts_of(batch: EntryBatch, limits: Limits) -> Sequence[EntryBatch]:
 
 
 def _with_own_streams(part: EntryBatch) -> EntryBatch:
-    first, last = part.stream.min(), part.stream.max()
+    first = part.stream.min()
+    last = part.stream.max()
     streams = part.streams[int(first) : int(last) + 1]
     return replace(part, streams=streams, stream=part.stream - first)
 
@@ -172,11 +173,13 @@ class Preparation:
 
         Raises: ValidationFailed if structured metadata has no name.
         """
-        batch, is_truncated = pushes.batch, None
-        line_bytes, metadata_bytes = batch.line_bytes(), pushes.metadata_bytes
-        if may_have_empty := metadata_bytes is None:
+        batch = pushes.batch
+        is_truncated = None
+        line_bytes = batch.line_bytes()
+        metadata_bytes = pushes.metadata_bytes
+        may_have_empty = metadata_bytes is None
+        if metadata_bytes is None:
             metadata_bytes = batch.metadata_bytes()
-        assert metadata_bytes is not None
         counts = [end - start for start, end in pairwise(pushes.row_edges)]
         sizes = pushes.sums_of(line_bytes), pushes.sums_of(metadata_bytes)
         if now_ns >= limits.block_ingestion_until_ns:
@@ -298,7 +301,8 @@ def with_lines_truncated(
     identifier = limits.truncate_identifier
     kept_bytes = max(bytes_max - len(identifier.encode()), 0)
     assert batch.line is not None
-    data, start = batch.line.buffers()[2], offsets_of(batch.line)[:-1]
+    data = batch.line.buffers()[2]
+    start = offsets_of(batch.line)[:-1]
     end = start + np.where(long, kept_bytes, sizes)
     end[long] = _character_starts(np.frombuffer(data, np.uint8), end[long])
     cut = texts_of_spans(data, start, end)
@@ -318,7 +322,8 @@ def with_distinct_timestamps(batch: EntryBatch) -> EntryBatch:
     if len(batch) < 2:
         return batch
     order = np.argsort(batch.stream, kind="stable")
-    stamps, streams = batch.timestamp_ns[order], batch.stream[order]
+    stamps = batch.timestamp_ns[order]
+    streams = batch.stream[order]
     repeats = (np.diff(stamps) == 0) & (streams[1:] == streams[:-1])
     if not repeats.any():
         return batch

@@ -50,12 +50,16 @@ class QuorumTracker:
         self, streams_count: int, *, replicas_count: int, replication_factor: int
     ) -> None:
         self.decided: StreamSet = 0
-        self._count, self._factor = replicas_count, replication_factor
+        self._count = replicas_count
+        self._factor = replication_factor
         self._needed = quorum_of(replication_factor)
-        self._streams_count, everything = streams_count, set_of_range(0, streams_count)
-        self._acked, self._refused, self._responded, self._failed, self._ended = [
-            StreamCounter(everything, replication_factor) for _ in range(5)
-        ]
+        self._streams_count = streams_count
+        everything = set_of_range(0, streams_count)
+        self._acked = StreamCounter(everything, replication_factor)
+        self._refused = StreamCounter(everything, replication_factor)
+        self._responded = StreamCounter(everything, replication_factor)
+        self._failed = StreamCounter(everything, replication_factor)
+        self._ended = StreamCounter(everything, replication_factor)
         self._refusals: dict[int, LokiError] = {}
         self._discards: list[Discard] = []
         self._failures: dict[str, tuple[StreamSet, LokiError]] = {}
@@ -71,7 +75,8 @@ class QuorumTracker:
             }
             self._refusals = refusals | self._refusals
             self._discards += result.discards
-            self._refused.add(refused := self._set_of(refusals))
+            refused = self._set_of(refusals)
+            self._refused.add(refused)
             if failed := self._set_of(errors) & ~refused:
                 self.fail(name, failed, errors[failed.bit_length() - 1])
         self._acked.add(streams & ~(refused | failed))

@@ -138,7 +138,8 @@ class RateLimiter:
         self, tenant: str, limits: Limits, now_ns: int, size_bytes: float
     ) -> _TokenBucket:
         """Return the tenant's bucket, refilled for a push of this size."""
-        burst_bytes, share = limits.ingestion_burst_bytes, _EVERYTHING
+        burst_bytes = limits.ingestion_burst_bytes
+        share = _EVERYTHING
         if self._shares is not None and limits.ingestion_rate_strategy == "global":
             share = self._shares.share_of(tenant)
         bucket = self._buckets.get(tenant)
@@ -161,7 +162,8 @@ class RateLimiter:
         size_bytes: int,
     ) -> None:
         """Raise IngestionRateExceeded unless the bucket has room for the push."""
-        rate_bytes, lacking = bucket.rate_bytes, size_bytes - bucket.bytes_left
+        rate_bytes = bucket.rate_bytes
+        lacking = size_bytes - bucket.bytes_left
         if lacking <= 0:
             return
         never = size_bytes > limits.ingestion_burst_bytes or not rate_bytes
@@ -209,7 +211,8 @@ class Rates:
 
     async def take(self, charges: Sequence[Charge]) -> dict[int, IngestionRateExceeded]:
         """Take each charge in turn; return the errors by position."""
-        now_ns, errors = self.monotonic_ns(), {}
+        now_ns = self.monotonic_ns()
+        errors = {}
         self.pushes_count += len(charges)
         for position, each in enumerate(charges):
             try:
@@ -231,7 +234,8 @@ class Rates:
 
     async def check_body(self, tenant: str, body: BodyKey) -> None:
         """See `RateLimiter.check_body`."""
-        limits, now_ns = self.overrides.limits_of(tenant), self.monotonic_ns()
+        limits = self.overrides.limits_of(tenant)
+        now_ns = self.monotonic_ns()
         self.limiter.check_body(tenant, limits, body, now_ns=now_ns)
 
     async def check(self, charge: Charge) -> None:

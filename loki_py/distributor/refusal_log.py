@@ -50,7 +50,8 @@ class RefusalLog:
     def __init__(
         self, clock: Clock, is_logged: Callable[[str], bool] = lambda _: True
     ) -> None:
-        self._clock, self._is_logged = clock, is_logged
+        self._clock = clock
+        self._is_logged = is_logged
         self._refusals: dict[tuple[str, str], Refusal] = {}  # oldest first
         self._next_log_ns: dict[tuple[str, str], int] = {}  # monotonic
         self._logged_in_second = Counter[int]()
@@ -66,7 +67,8 @@ class RefusalLog:
         detail: str = "",
     ) -> None:
         """Record that one push had entries refused for a reason."""
-        key, now_ns = (tenant, reason), self._clock.now_ns()
+        key = (tenant, reason)
+        now_ns = self._clock.now_ns()
         names = origin.shown_address(), _cut(origin.token), _cut(stream)
         sender = RefusedSender(*names, now_ns)
         found = Refusal(*key, entries_count, 1, now_ns, now_ns, (sender,), _cut(detail))

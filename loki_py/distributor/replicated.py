@@ -58,7 +58,8 @@ class _Replication:
         self, group: GroupBatch, ring: ReplicaTable, on_decided: OnDecided | None
     ) -> None:
         count = len(group.rows.streams)
-        self.group, self._on_decided = group, on_decided
+        self.group = group
+        self._on_decided = on_decided
         self.done: asyncio.Future[PushResult] = asyncio.Future()
         self.tracker = QuorumTracker(
             count,
@@ -128,7 +129,9 @@ class ReplicatedSink:
         config: IngesterClientConfig,
         registry: CollectorRegistry,
     ) -> None:
-        self._ring, self._router, self._client_of = ring, router, client_of
+        self._ring = ring
+        self._router = router
+        self._client_of = client_of
         self._inflight_bytes_max = config.inflight_bytes_max
         self._behind_s = BEHIND_SHARE * config.call_ns_max / NS_PER_S
         self._backlogs: dict[tuple[str, int], _Backlog] = {}
@@ -212,12 +215,11 @@ class ReplicatedSink:
         self, replication: _Replication, instance: InstanceDesc, streams: StreamSet
     ) -> PushResult:
         """Call one ingester, unless its backlog would take too much memory."""
-        name, (group, positions) = (
-            instance.instance_id,
-            replication.selection_of(streams),
-        )
+        name = instance.instance_id
+        group, positions = replication.selection_of(streams)
         size_bytes = sum(map(len, encode_group(group)))
-        backlog = self._backlogs.get(process := _process_of(instance)) or _Backlog()
+        process = _process_of(instance)
+        backlog = self._backlogs.get(process) or _Backlog()
         if backlog.bytes and backlog.bytes + size_bytes > self._inflight_bytes_max:
             raise Overloaded(
                 f"ingester {name} has {backlog.bytes} bytes in flight, and "

@@ -43,7 +43,8 @@ class Router:
         self, overrides: Overrides, loads: TenantShards, monotonic_ns: Callable[[], int]
     ) -> None:
         self._shards = ShardCache()
-        self._overrides, self._loads = overrides, loads
+        self._overrides = overrides
+        self._loads = loads
         self._busy = BusyStreams(overrides, monotonic_ns)
         self._tokens = GenerationCache[tuple[str, str], int](
             TOKENS_MAX,
@@ -89,7 +90,8 @@ class Router:
         if limits.shard_size != "auto":
             return limits.shard_size
         # With a limit per ingester, a smaller shard would allow fewer streams.
-        local_max, global_max = limits.streams_local_max, limits.streams_global_max
+        local_max = limits.streams_local_max
+        global_max = limits.streams_global_max
         if kind is PushKind.BACKFILL or (local_max and not 0 < global_max <= local_max):
             return WHOLE_RING
         return factor * self._loads.replica_sets_of(tenant)
@@ -114,7 +116,8 @@ class Router:
 
     def tokens_of(self, tenant: str, streams: Sequence[LabelSet]) -> Tokens:
         """Return the token (uint32) of each of `streams`."""
-        cache, keys = self._tokens, [(tenant, labels.text) for labels in streams]
+        cache = self._tokens
+        keys = [(tenant, labels.text) for labels in streams]
         found = cache.find_young(keys)
         if None in found:
             cache.rotate_if_due()

@@ -142,7 +142,8 @@ class _Table:
         return resolved
 
     def _resolved(self, source: LabelSet) -> ResolvedStream:
-        limits, given = self._limits, dict(source.pairs)
+        limits = self._limits
+        given = dict(source.pairs)
         is_own = not _OWN_STREAM_LABELS.isdisjoint(given)
         labels = source
         if limits.discover_service_name and not is_own and SERVICE_NAME not in given:
@@ -266,7 +267,8 @@ def fault_of(labels: LabelSet, limits: Limits) -> tuple[str, str] | None:
 
 def _is_plainly_short(labels: LabelSet, limits: Limits) -> bool:
     """Return whether the labels are so few and short that no limit can be exceeded."""
-    count, bytes_max = len(labels.pairs), len(labels.text) * _CHARACTER_BYTES_MAX
+    count = len(labels.pairs)
+    bytes_max = len(labels.text) * _CHARACTER_BYTES_MAX
     return (
         0 < count <= limits.label_names_max
         and bytes_max <= limits.label_name_bytes_max

@@ -148,11 +148,13 @@ class _Check:
         stamps = self._batch.timestamp_ns
         oldest_ns = now_ns - self._limits.sample_age_ns_max
         if self._limits.reject_old_samples and stamps.min() < oldest_ns:
-            old, seconds = stamps < oldest_ns, stamps // NS_PER_S
+            old = stamps < oldest_ns
+            seconds = stamps // NS_PER_S
             self._refuse_entries(refusals.TOO_OLD, old, seconds, print_time(oldest_ns))
         newest_ns = min(now_ns + self._limits.creation_grace_ns, _INT64_MAX)
         if stamps.max() > newest_ns:
-            new, seconds = stamps > newest_ns, stamps // NS_PER_S
+            new = stamps > newest_ns
+            seconds = stamps // NS_PER_S
             self._refuse_entries(refusals.TOO_NEW, new, seconds)
 
     def lines(self) -> None:
@@ -167,7 +169,8 @@ class _Check:
 
     def metadata(self, sizes: Rows) -> None:
         """Refuse structured metadata that is disallowed or over a limit."""
-        batch, limits = self._batch, self._limits
+        batch = self._batch
+        limits = self._limits
         if not batch.metadata and batch.metadata_rest is None:
             return
         if not limits.allow_structured_metadata:
@@ -175,7 +178,8 @@ class _Check:
             self._refuse_entries(
                 refusals.METADATA_DISALLOWED, counts > 0, np.zeros_like(counts)
             )
-        bytes_max, count_max = limits.metadata_bytes_max, limits.metadata_names_max
+        bytes_max = limits.metadata_bytes_max
+        count_max = limits.metadata_names_max
         if bytes_max and sizes.max() > bytes_max:
             sizes = _without_level(batch).metadata_bytes()
             self._refuse_entries(

@@ -105,8 +105,10 @@ class _Admission:
         rules: AdmissionRules,
         now_ns: int,
     ) -> None:
-        self.group, self.batch = group, group.rows
-        self.state, self.rules = state, rules
+        self.group = group
+        self.batch = group.rows
+        self.state = state
+        self.rules = rules
         self.now_ns = now_ns
         self.limits = [*map(rules.overrides.limits_of, group.tenants)]
         self.keep: Mask | None = None
@@ -131,7 +133,8 @@ class _Admission:
         sizes = part.line_bytes() + part.metadata_bytes()
         for stream in np.unique(part.stream).tolist():
             own = part.stream == stream
-            size, count = int(sizes[own].sum()), int(own.sum())
+            size = int(sizes[own].sum())
+            count = int(own.sum())
             detail = detail_of(stream)
             self.discards.append(Discard(reason, count, size, stream, detail=detail))
             self.rejected.setdefault(stream, error_of(stream, refused[own]))
@@ -143,7 +146,8 @@ class _Admission:
 
         An error lists up to RETURNED_ERRORS_MAX rows, each with the text of `why(row)`.
         """
-        batch, counts = self.batch, np.bincount(self.batch.stream)
+        batch = self.batch
+        counts = np.bincount(self.batch.stream)
         error = LimitExceeded if reason == PER_STREAM_RATE_LIMIT else ValidationFailed
 
         def error_of(stream: int, refused: Rows) -> LokiError:
@@ -183,7 +187,8 @@ def admit(
     if rules.window_ns:
         _check_window(push, slots)
     if push.keep is not None:
-        group, slots = group.filter(push.keep)[0], slots[push.keep]
+        group = group.filter(push.keep)[0]
+        slots = slots[push.keep]
     if group.kind is not PushKind.BACKFILL:
         state.slots.appended_ns[slots] = now_ns
     result = PushResult(push.rejected, push.discards) if push.rejected else STORED
@@ -195,7 +200,8 @@ def _resolve_streams(push: _Admission) -> None:
     texts = [labels.text for labels in push.batch.streams]
     slots: list[int] = []
     for part, (tenant, start, end) in enumerate(push.group.stream_spans()):
-        table, own = push.state.table_of(tenant), texts[start:end]
+        table = push.state.table_of(tenant)
+        own = texts[start:end]
         if NO_SLOT in (found := table.find_slots(own)):
             pairs = zip(own, push.batch.streams[start:end], found, strict=True)
             new = {text: labels for text, labels, slot in pairs if slot == NO_SLOT}
@@ -226,7 +232,8 @@ def _widest_label_of(push: _Admission, stream: int) -> str:
 
 
 def _create_streams(push: _Admission, part: int, new: Sequence[LabelSet]) -> None:
-    tenant, is_backfill = push.group.tenants[part], push.group.kind is PushKind.BACKFILL
+    tenant = push.group.tenants[part]
+    is_backfill = push.group.kind is PushKind.BACKFILL
     if not is_backfill:
         new = new[: max(_room_for_streams(push, part, len(new)), 0)]
     if new:
@@ -240,7 +247,9 @@ def _room_for_streams(push: _Admission, part: int, wanted: int) -> int:
 
     A result of `wanted` or more may be an underestimate; a smaller result is exact.
     """
-    tenant, limits, rules = push.group.tenants[part], push.limits[part], push.rules
+    tenant = push.group.tenants[part]
+    limits = push.limits[part]
+    rules = push.rules
     if not (limits.streams_local_max or limits.streams_global_max):
         return wanted
     ownership = rules.ownership(tenant, push.group.shard_sizes[part])
@@ -276,7 +285,8 @@ def _stream_rate_of(limits: Limits) -> int:
 
 def _check_rates(push: _Admission) -> None:
     """Apply the per-stream rate limit; a stream's entries pass or fail together."""
-    batch, known = push.batch.entries(), push.state.slots
+    batch = push.batch.entries()
+    known = push.state.slots
     rates = push.by_stream([float(_stream_rate_of(each)) for each in push.limits])
     bursts = push.by_stream([float(each.stream_burst_bytes) for each in push.limits])
     sizes = batch.line_bytes() + batch.metadata_bytes()
@@ -315,7 +325,8 @@ def _spend(tokens: Tokens, slots: Slots, filled: Tokens, wanted: Tokens) -> Mask
     order = np.argsort(slots, kind="stable")
     ordered = slots[order]
     starts = run_starts(ordered)
-    distinct, filled_once = ordered[starts], filled[order[starts]]
+    distinct = ordered[starts]
+    filled_once = filled[order[starts]]
     after = filled_once - np.add.reduceat(wanted[order], starts)
     if after.min(initial=0) >= 0:
         tokens[distinct] = after
@@ -335,8 +346,11 @@ def _spend(tokens: Tokens, slots: Slots, filled: Tokens, wanted: Tokens) -> Mask
 
 def _check_window(push: _Admission, slots: Slots) -> None:
     """Advance the streams' windows, and refuse live entries that are before them."""
-    known, times, rules = push.state.slots, push.batch.timestamp_ns, push.rules
-    is_live, ends_ns = push.group.kind is PushKind.LIVE, known.window_end_ns
+    known = push.state.slots
+    times = push.batch.timestamp_ns
+    rules = push.rules
+    is_live = push.group.kind is PushKind.LIVE
+    ends_ns = known.window_end_ns
     if is_live:
         is_idle = known.appended_ns[push.slots] < push.now_ns - rules.stream_idle_ns
         ends_ns[push.slots[is_idle]] = NEVER_NS

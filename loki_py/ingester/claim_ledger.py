@@ -32,7 +32,8 @@ class ClaimLedger:
 
     def load(self, stored: dict[str, int], *, review_ns: int) -> None:
         """Start again from the stored claims; all are reviewed at `review_ns`."""
-        self.granted, self._review_all_ns = stored, review_ns
+        self.granted = stored
+        self._review_all_ns = review_ns
 
     def uncovered(self, oldest_ns: Mapping[str, int]) -> dict[str, int]:
         """Return those of the tenants' timestamps that no claim covers."""

@@ -54,7 +54,8 @@ class DiskId:
             self.reset(new_id)
 
     def reset(self, new_id: str) -> None:
-        self.id, self.serial = new_id, 0
+        self.id = new_id
+        self.serial = 0
         self.advance()
 
     def advance(self) -> None:

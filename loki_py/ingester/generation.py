@@ -31,7 +31,8 @@ _OFFSET_BYTES = 8
 
 def _size_of(group: GroupBatch) -> int:
     """Estimate `head.size_of` from the group's message, without reading any column."""
-    shape, logged_bytes = group.rows.shape, sum(map(len, encode_group(group)))
+    shape = group.rows.shape
+    logged_bytes = sum(map(len, encode_group(group)))
     offsets_bytes = _OFFSET_BYTES * shape.rows * len(shape.names)
     return max(logged_bytes - offsets_bytes, logged_bytes // RECORD_RATIO_MAX)
 
@@ -101,7 +102,8 @@ class IngesterState:
 
         Returns the oldest timestamp of each tenant in the group.
         """
-        generation, size_bytes = self.open, _size_of(group)
+        generation = self.open
+        size_bytes = _size_of(group)
         generation.bytes += size_bytes
         generation.created_ns = generation.created_ns or now_ns
         oldest_ns = group.oldest_ns()

@@ -68,7 +68,8 @@ def runs_of(refs: Refs, timestamp_ns: Timestamps) -> PushRuns:
     ordered = np.sort(ref)
     if (ordered[1:] == ordered[:-1]).any():
         order = np.argsort(refs, kind="stable")
-        refs, timestamp_ns = refs[order], timestamp_ns[order]
+        refs = refs[order]
+        timestamp_ns = timestamp_ns[order]
         starts = run_starts(refs)
         ref = refs[starts]
     if len(ref) == len(refs):
@@ -123,11 +124,14 @@ class Head:
         """Make the staged pushes readable; return how many there were."""
         if count := len(self._staged):
             self._add(own_rows_of(self._staged, np.concatenate(self._staged_refs)))
-            self._staged, self._staged_refs, self._staged_bytes = [], [], 0
+            self._staged = []
+            self._staged_refs = []
+            self._staged_bytes = 0
         return count
 
     def _add(self, batch: EntryBatch) -> None:
-        runs, table = runs_of(batch.stream, batch.timestamp_ns), self._table
+        runs = runs_of(batch.stream, batch.timestamp_ns)
+        table = self._table
         is_newer = runs.ascending & (runs.oldest_ns > table.newest_ns[runs.ref])
         self._note_bounds(runs, table)
         self._open.append(batch, size_of(batch), runs.ref[~is_newer])
@@ -236,4 +240,5 @@ class _OpenSection:
             groups[-1].append(batch)
             sizes[-1] += size_bytes
         self._batches = [*zip(map(concat, groups), sizes, strict=True)]
-        self._unmerged_count, self._snapshot = 0, None
+        self._unmerged_count = 0
+        self._snapshot = None

@@ -37,7 +37,8 @@ WITHDRAWAL_S_MAX = 3.0
 CHECK_NS = 10 * NS_PER_S
 """How often the header is checked, and claims are narrowed."""
 
-VOUCHER_NS_MIN, VOUCHER_NS_MAX = 10 * NS_PER_S, HOUR_NS
+VOUCHER_NS_MIN = 10 * NS_PER_S
+VOUCHER_NS_MAX = HOUR_NS
 """The ages at which a voucher is replaced if claims were widened, and in any case.
 
 A snapshot of etcd that lacks a claim then names a voucher that no longer exists.
@@ -91,7 +92,10 @@ class OwnClaims:
         self._is_stuck = False  # whether neither store has responded to a push
         self._has_old_vouchers = False
         self._withdrawals_count = 0  # that have ended, in any way
-        self._vouched_ns = self._renewal_ns = self._check_ns = 0  # monotonic
+        # These three are times of the monotonic clock.
+        self._vouched_ns = 0
+        self._renewal_ns = 0
+        self._check_ns = 0
         new = Metrics(registry, "loki_py_")
         self._writes = new.counter(
             "claim_writes_total", "Claims that this ingester has written or removed."
@@ -136,14 +140,12 @@ class OwnClaims:
         async with self._writing:
             if self._revision and is_check_due:
                 stored = await self._keys.header_revision(self._tenure().disk_id)
-                self._revision = stored if stored == self._revision else 0
+                if stored != self._revision:
+                    self._revision = 0
             if not self._revision:
                 await self._reset()
             self._is_stuck = False
-        # Only the ingester itself could warn of entries that it has lost.
-        is_whole = not holdings.missing
-        is_old = self._clock.monotonic_ns() >= self._renewal_ns
-        if is_old if self._is_vouched else is_whole:
+        if self._needs_voucher(holdings):
             await self._vouch(holdings)
         if self._has_old_vouchers:
             await self._remove_vouchers(but=self._header.voucher)
@@ -156,6 +158,12 @@ class OwnClaims:
     def _is_vouched(self) -> bool:
         return self._header.voucher in self._offered
 
+    def _needs_voucher(self, holdings: Holdings) -> bool:
+        if self._is_vouched:
+            return self._clock.monotonic_ns() >= self._renewal_ns
+        # Only the ingester itself could warn of entries that it has lost.
+        return not holdings.missing
+
     def _uncovered(self, oldest_ns: Mapping[str, int]) -> dict[str, int]:
         return self._ledger.uncovered(oldest_ns) if self._offered else {}
 
@@ -163,7 +171,8 @@ class OwnClaims:
         """Write the claims that pushes wait for; if that fails, they withdraw."""
         with suppress(LokiError):
             async with self._writing:
-                wanted_ns, self._wanted_ns = self._wanted_ns, {}
+                wanted_ns = self._wanted_ns
+                self._wanted_ns = {}
                 if self._revision:
                     with suppress(RevisionConflict):
                         await self._write_wider(self._uncovered(wanted_ns))
@@ -192,7 +201,8 @@ class OwnClaims:
         disk_id = self._tenure().disk_id
         revision = await self._keys.header_revision(disk_id)
         revision = await self._keys.write(disk_id, UNVOUCHED, {}, revision=revision)
-        self._header, self._has_old_vouchers = UNVOUCHED, True
+        self._header = UNVOUCHED
+        self._has_old_vouchers = True
         self._offered.clear()
         review_ns = self._clock.monotonic_ns() + self._index_lag_ns + CHECK_NS
         self._ledger.load(await self._keys.read(disk_id), review_ns=review_ns)
@@ -242,7 +252,8 @@ class OwnClaims:
         self, changes: Mapping[str, int | None], header: ClaimsHeader
     ) -> None:
         """Write under the lock; after any failure, `_reset` is due."""
-        revision, self._revision = self._revision, 0
+        revision = self._revision
+        self._revision = 0
         if not revision:
             raise RevisionConflict("an earlier write of claims has failed")
         self._revision = await self._keys.write(

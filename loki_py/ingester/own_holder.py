@@ -85,8 +85,10 @@ class OwnHolder:
         self._was_member = False  # whether the disk has been in a ring before
         self._configured = ring.settings.placement
         self._holding: Holding | None = None
-        self._doubts = self._doubts_flushed = 0
-        self._is_released = self._was_key_lost = False
+        self._doubts = 0
+        self._doubts_flushed = 0
+        self._is_released = False
+        self._was_key_lost = False
         self._history_ns = 0  # when a failed write of the history is repeated
         self._refresh_ns = 0  # when the next refresh is due, on the monotonic clock
         self._writing = asyncio.Lock()
@@ -148,7 +150,8 @@ class OwnHolder:
             elif not self._is_seen:
                 await self._write(partial(self._next_key, self._holding))
             await self._store_history()
-            since_ns, now_ns = self._unflushed_since_ns(), self._clock.monotonic_ns()
+            since_ns = self._unflushed_since_ns()
+            now_ns = self._clock.monotonic_ns()
             needs_refresh = since_ns is not None or not self._disk.is_stored
             if self._holding and needs_refresh and now_ns >= self._refresh_ns:
                 self._refresh_ns = now_ns + REFRESH_NS
@@ -230,7 +233,9 @@ class OwnHolder:
 
     async def _register(self) -> None:
         """Write the first key, unless our disk's former process may still run."""
-        own, ring, history = self._lifecycler.desc, self._ring, self.history.stored
+        own = self._lifecycler.desc
+        ring = self._ring
+        history = self.history.stored
         keys = ring.keys
         if history.is_lost_by(own.cluster_id, ring.keys_revision, keys):
             self._was_key_lost = True
@@ -239,7 +244,8 @@ class OwnHolder:
             await ring.writes.restore(history.keys)
             keys = await ring.writes.read()
         former = history.former_name(own, keys)
-        former = "" if former == own.instance_id else former
+        if former == own.instance_id:
+            former = ""
         if own.disk_id != self._disk.id or await self._may_still_run(former):
             return
         # Reads count a marker and a holder with the same name as one failure. If we
@@ -274,7 +280,9 @@ class OwnHolder:
         return ring.is_healthy(name, heartbeat_ns_max=grace_ns)
 
     async def _store_history(self) -> None:
-        own, ring, stored = self._lifecycler.desc, self._ring, self.history.stored
+        own = self._lifecycler.desc
+        ring = self._ring
+        stored = self.history.stored
         history = History(
             cluster_id=own.cluster_id,
             store_mark=self._store_mark(),
@@ -314,13 +322,15 @@ class OwnHolder:
         Args:
             is_unknown: whether the disk may have entries that no key describes.
         """
-        serial, cause = self._disk.serial, None
+        serial = self._disk.serial
+        cause = None
         holding = Holding(self._configured, self._clock.now_ns(), serial)
         own = self._key_of(holding)
         if former is not None:
             cause = repairs.cause_of(former, own, was_member=self._was_member)
         if former is not None and cause is None:
-            self._doubts += former.holding is None
+            if former.holding is None:
+                self._doubts += 1
             before = former.holding or Holding(
                 self._configured, former.entry.registered_ns
             )
@@ -349,7 +359,8 @@ class OwnHolder:
         return own, None
 
     def _key_of(self, holding: Holding) -> Holder:
-        own, now_ns = self._lifecycler.desc, self._clock.now_ns()
+        own = self._lifecycler.desc
+        now_ns = self._clock.now_ns()
         return Holder(replace(own, tokens=(), heartbeat_ns=now_ns), holding)
 
     def _log_if_weak(self) -> None:

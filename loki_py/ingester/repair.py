@@ -59,7 +59,8 @@ class Repairer(TaskService):
 
         Raises: Unavailable, CorruptData.
         """
-        keys, holder = self.ring.keys, self.holder
+        keys = self.ring.keys
+        holder = self.holder
         if holder is not None and not holder.is_registered:
             return
         markers = markers_in(keys)

@@ -161,12 +161,16 @@ class Ingester:
         self._ticks: asyncio.Task[None] | None = None
         self.is_running = False
         self.flush_on_stop = config.flush_on_shutdown
-        self._started_ns = self._logged_bytes = 0
+        self._started_ns = 0
+        self._logged_bytes = 0
 
     def _connect_flushes(self, checks: FlushChecks) -> None:
         """Construct the components that flush block files and delete them."""
-        settings, clock = self._settings, self._clock
-        state, blocks, config = self._state, self._blocks, self._config
+        settings = self._settings
+        clock = self._clock
+        state = self._state
+        blocks = self._blocks
+        config = self._config
         lanes = Lanes("flush")
         self.audit = FlushAudit(
             blocks,
@@ -208,7 +212,8 @@ class Ingester:
 
     def _connect_pushes(self) -> None:
         """Construct the write path."""
-        config, idle_ns = self._config, self._config.chunk_idle_ns
+        config = self._config
+        idle_ns = self._config.chunk_idle_ns
         self._intake = Intake(
             state=self._state,
             rules=self.rules,
@@ -299,7 +304,8 @@ class Ingester:
 
     def release_streams(self, tenant: str, *, idle_ns: int) -> int:
         """Stop counting streams that were idle this long; return how many there are."""
-        table, now_ns = self._state.tables.get(tenant), self._clock.now_ns()
+        table = self._state.tables.get(tenant)
+        now_ns = self._clock.now_ns()
         if table is None:
             return 0
         return table.deactivate(
@@ -339,14 +345,16 @@ class Ingester:
         self._cutter.start()
         self._flushes.start()
         self._ticks = supervise(self._tick_forever, "ingester-ticks", is_essential=True)
-        self._intake.is_open = self.is_running = True
+        self._intake.is_open = True
+        self.is_running = True
         self._started_ns = self._clock.now_ns()
         seconds = (self._clock.monotonic_ns() - started_ns) / NS_PER_S
         self._metrics.wal_replay_seconds.set(seconds)
 
     async def stop(self) -> None:
         """Stop accepting pushes, cut the heads, and close the WAL."""
-        self._intake.is_open = self.is_running = False
+        self._intake.is_open = False
+        self.is_running = False
         await end_task(self._ticks)
         self._cutter.seal()
         await self._cutter.stop()
@@ -487,7 +495,8 @@ class Ingester:
         )
         metrics = self._metrics
         metrics.head_bytes.set(self._state.head_bytes)
-        before, self._logged_bytes = self._logged_bytes, self._wal.stats.bytes
+        before = self._logged_bytes
+        self._logged_bytes = self._wal.stats.bytes
         metrics.wal_bytes.inc(self._logged_bytes - before)
         metrics.wal_bytes_in_use.set(self._wal.size_bytes)
         files = self._blocks.files.values()

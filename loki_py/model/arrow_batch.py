@@ -85,7 +85,8 @@ class ArrowBatch(msgspec.Struct, frozen=True, eq=False):
     def of(cls, batch: EntryBatch) -> "ArrowBatch":
         """Wrap the columns of a batch, without copying them."""
         batch = within_columns_max(batch)
-        line, rest = batch.line, batch.metadata_rest
+        line = batch.line
+        rest = batch.metadata_rest
         shape = BatchShape(
             len(batch), (*batch.metadata,), line is not None, rest is not None
         )
@@ -101,7 +102,8 @@ class ArrowBatch(msgspec.Struct, frozen=True, eq=False):
 
     def entries(self) -> EntryBatch:
         """Return the same rows as an `EntryBatch`, without copying them."""
-        arrays, shape = self.columns.columns, self.shape
+        arrays = self.columns.columns
+        shape = self.shape
         return EntryBatch(
             self.streams,
             self.stream,

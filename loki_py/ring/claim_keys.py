@@ -83,7 +83,8 @@ class ClaimKeys:
 
         Raises: RevisionConflict.
         """
-        key, prefix = self._header_key(disk_id), self._settings.claims_prefix(disk_id)
+        key = self._header_key(disk_id)
+        prefix = self._settings.claims_prefix(disk_id)
         puts = [
             (prefix + tenant, None if claim is None else b"%d" % claim)
             for tenant, claim in changes.items()
@@ -103,7 +104,8 @@ class ClaimKeys:
 
     async def remove(self, disk_id: str, *, revision: int) -> None:
         """Delete a disk's claims and header, unless somebody writes them meanwhile."""
-        prefix, key = self._settings.claims_prefix(disk_id), self._header_key(disk_id)
+        prefix = self._settings.claims_prefix(disk_id)
+        key = self._header_key(disk_id)
         listing = await self._kv.read(prefix, keys_only=True)
         removals = dict.fromkeys(each.removeprefix(prefix) for each in listing.entries)
         with suppress(RevisionConflict):

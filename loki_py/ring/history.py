@@ -37,7 +37,8 @@ class History:
 
     def is_lost_by(self, cluster_id: str, revision: int, keys: Keys) -> bool:
         """Whether etcd, in this state, was emptied or set back since."""
-        before, now = self.keys.get(self.instance_id), keys.get(self.instance_id)
+        before = self.keys.get(self.instance_id)
+        now = keys.get(self.instance_id)
         if before is None:
             return False
         if cluster_id != self.cluster_id or revision < self.revision:

@@ -123,11 +123,9 @@ class HolderKeys:
 
         def changes_of(keys: Keys) -> Changes:
             key = keys.get(own.instance_id)
-            return (
-                {own.instance_id: None}
-                if key and key.started_ns == own.started_ns
-                else {}
-            )
+            if key and key.started_ns == own.started_ns:
+                return {own.instance_id: None}
+            return {}
 
         await self._change(changes_of)
 
@@ -172,7 +170,8 @@ class HolderKeys:
         _log.warning("possible loss accepted", marker=name)
 
     def _marker(self, lost: Holder, cause: str, keys: Keys) -> dict[str, RepairMarker]:
-        now_ns, placement = self._clock.now_ns(), self._ring.placement
+        now_ns = self._clock.now_ns()
+        placement = self._ring.placement
         marker = repairs.marker_of(lost, cause, keys, placement, now_ns=now_ns)
         return {f"{lost.instance_id}~{new_ulid(now_ns)}": marker}
 

@@ -131,7 +131,8 @@ class HolderRing(RingWatcher):
         """Return the instances that a query must call, and the missing instances."""
         if self.is_settling:
             return ReadSet((), (), why_empty=_SETTLING)
-        keys, timeout_ns = self.keys, self.settings.heartbeat_timeout_ns
+        keys = self.keys
+        timeout_ns = self.settings.heartbeat_timeout_ns
         holders = holders_in(keys)
         found = read_set(self.ring, holders, heartbeat_ns_max=timeout_ns)
         if len(holders) == len(keys) and not self.warnings:

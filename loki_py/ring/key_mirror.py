@@ -102,7 +102,8 @@ class KeyMirror(Generic[T]):
         self._end_change()
         self.revision = listing.revision
         self.heard_ns = self._clock.now_ns()
-        self.is_loaded, self.is_unreachable = True, False
+        self.is_loaded = True
+        self.is_unreachable = False
 
     def apply(self, changes: Sequence[KvChange]) -> None:
         """Apply a batch of watch events."""
@@ -155,11 +156,13 @@ class KeyMirror(Generic[T]):
 
     def _load_after_rollback(self, found: Mapping[str, KvEntry]) -> None:
         """After a rollback, accept only the keys that were written since then."""
-        self._revisions, self.refused = {}, {}
+        self._revisions = {}
+        self.refused = {}
         # Leased keys need no correction: each process rewrites its own.
         self._outdated = set() if self.settings.is_leased else set(self._values)
         for name, entry in found.items():
-            stored, known = self._decoded(name, entry), self._values.get(name)
+            stored = self._decoded(name, entry)
+            known = self._values.get(name)
             if stored is None or self._is_current(stored, known):
                 self._put(name, entry)
             else:

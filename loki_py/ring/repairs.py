@@ -123,7 +123,8 @@ def event_of(marker: RepairMarker) -> str:
 
 def warning_of(marker: RepairMarker) -> str:
     """Return the warning that responses include about a possible loss."""
-    since_ns, until = _since_ns_of(marker), print_time(marker.repair.began_ns)
+    since_ns = _since_ns_of(marker)
+    until = print_time(marker.repair.began_ns)
     when = f"between {print_time(since_ns)} and" if since_ns else "before"
     return (
         f"entries pushed {when} {until} may be missing: the unflushed data of "

@@ -91,13 +91,16 @@ def read_set(
     queried: list[InstanceDesc] = []
     missing: list[InstanceDesc] = []
     for name in sorted({*ring.instances, *holders}):
-        instance, holder = ring.instances.get(name), holders.get(name)
+        instance = ring.instances.get(name)
+        holder = holders.get(name)
         if instance is None:
             missing.append(holders[name].entry)
         elif holder or (instance.tokens and not _is_renamed(instance, holders)):
             is_healthy = ring.is_healthy(name, heartbeat_ns_max=heartbeat_ns_max)
-            can_serve = is_healthy and _serves_entries_of(instance, holder)
-            (queried if can_serve else missing).append(instance)
+            if is_healthy and _serves_entries_of(instance, holder):
+                queried.append(instance)
+            else:
+                missing.append(instance)
     return ReadSet(tuple(queried), tuple(missing), holders=holders)
 
 
@@ -230,7 +233,8 @@ class ReadTracker:
         return bool(absent) and may_be_quorum([*absent, *lost], self._configured)
 
     def _tolerance(self, gone: Sequence[InstanceDesc]) -> str:
-        lost, configured = self.instances.lost, self._configured
+        lost = self.instances.lost
+        configured = self._configured
         placement = placement_of(
             [*self._holders_of(gone or self._all), *lost], configured
         )

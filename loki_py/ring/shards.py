@@ -51,7 +51,8 @@ class ShardCache:
 
 
 def _shard_at(ring: ReplicaTable, token: int, size: int) -> ReplicaTable:
-    factor, zone_aware = ring.replication_factor, ring.zone_aware
+    factor = ring.replication_factor
+    zone_aware = ring.zone_aware
     if size > factor:
         members = _instances_from(ring, token)[:size]
         return build_table(members, replication_factor=factor, zone_aware=zone_aware)

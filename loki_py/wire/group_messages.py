@@ -66,8 +66,10 @@ def decode_group(
 
 
 def _has_valid_parts(group: GroupBatch) -> bool:
-    batch, count = group.rows, len(group.tenants)
-    rows, streams = group.row_edges, group.stream_edges
+    batch = group.rows
+    count = len(group.tenants)
+    rows = group.row_edges
+    streams = group.stream_edges
     if not (
         len(set(group.tenants)) == len(group.shard_sizes) == count
         and _are_edges(rows, count, batch.shape.rows)

@@ -69,7 +69,8 @@ class PushDecoder(Decoder):
             form = _Form.LEGACY_JSON if options.get("legacy") else _Form.JSON
         # Some clients label uncompressed JSON as "snappy"; Loki ignores that too.
         outer = "" if content_encoding.strip() == "snappy" else content_encoding.strip()
-        data, bytes_max = body, decoded_bytes_max
+        data = body
+        bytes_max = decoded_bytes_max
         has_snappy = form is _Form.PROTOBUF and not options.get("is_grpc")
         if outer or not has_snappy:
             data = decompressed(
@@ -98,7 +99,8 @@ class PushDecoder(Decoder):
             raise with_advice(error, advice) from None
 
     def _decode_all(self, bodies: Sequence[PlainBody]) -> JoinedBatch:
-        datas, form = [body.data for body in bodies], bodies[0].form
+        datas = [body.data for body in bodies]
+        form = bodies[0].form
         reserve = expansion_of(bodies).reserve
         if form is _Form.PROTOBUF:
             pushes = self._proto.decode_all(datas, reserve)

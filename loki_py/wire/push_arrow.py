@@ -23,7 +23,8 @@ from loki_py.wire.push_columns import COUNTS_MAX
 
 FORMAT = "arrow"
 
-_TIME, _LINE = "timestamp", "line"
+_TIME = "timestamp"
+_LINE = "line"
 
 
 def decode_batch(
@@ -37,7 +38,8 @@ def decode_batch(
 
     Raises: ValidationFailed, BodyTooLarge; what `reserve` raises.
     """
-    names, rows = batch.schema.names, len(batch)
+    names = batch.schema.names
+    rows = len(batch)
     check_count(rows, what="entries", count_max=COUNTS_MAX["entries"])
     check_count(rows * len(names), what="fields", count_max=COUNTS_MAX["fields"])
     if missing := {_TIME, _LINE, *labels}.difference(names):
@@ -80,7 +82,8 @@ def _times_of(column: "pa.Array") -> "pa.Int64Array":
 def _texts_of(name: str, column: "pa.Array") -> pl.Series:
     if pa.types.is_dictionary(column.type):
         return _texts_of(name, column.dictionary).gather(pl.Series(column.indices))
-    kind, types = column.type, pa.types
+    kind = column.type
+    types = pa.types
     if types.is_primitive(kind) or types.is_decimal(kind) or types.is_null(kind):
         return pl.Series(column.cast(pa.large_string()))
     if kind not in {pa.string(), pa.large_string(), pa.string_view()}:

@@ -55,7 +55,8 @@ wasteful for the large bodies that another process decodes.
 _BYTES_PER_CELL = 4
 """The kernel leaves sparser metadata, with more cells per body byte, to us."""
 
-_MALFORMED, _TIME_OUT_OF_RANGE = 1, 2
+_MALFORMED = 1
+_TIME_OUT_OF_RANGE = 2
 Numbers: TypeAlias = npt.NDArray[np.uint32]
 _NO_TEXTS = pa.array([], pa.large_string())
 
@@ -150,7 +151,8 @@ def columns_of(
         del out  # the kernel's memory
         return columns_of(bodies, form, reserve, found)
     reserve(OBJECT_BYTES * (2 * streams + pairs))
-    spans, after = out.stream[: 3 * streams].tolist(), out.counts_after.tolist()
+    spans = out.stream[: 3 * streams].tolist()
+    after = out.counts_after.tolist()
     return PushColumns(
         [*map(body.__getitem__, map(slice, spans[::3], spans[1::3]))],
         np.arange(streams, dtype=np.uint32).repeat(spans[2::3]),
@@ -217,7 +219,9 @@ def _laid_out(out: _Outputs, rows: int) -> "_Metadata | None":
     row_bytes = None if has_empty else out.row_bytes[:rows].copy()
     if not count:
         return {}, None, row_bytes
-    cells, name, at = count * rows, out.name.data, out.name_offset.data
+    cells = count * rows
+    name = out.name.data
+    at = out.name_offset.data
     text = out.cell_text[: out.cell_offset[cells]]
     buffers = out.validity[: cells // 8 + 1], out.cell_offset[: cells + 1], text
     copies = [pa.py_buffer(each.copy()) for each in buffers]

@@ -13,7 +13,8 @@ def encode_push(batch: EntryBatch) -> bytes:
     if (np.diff(batch.stream.astype(np.int64)) < 0).any():
         batch = batch.take(np.argsort(batch.stream, kind="stable"))
     values = _values_of(batch).to_arrow(compat_level=pl.CompatLevel.oldest())
-    text, offsets = bytes_of(values), offsets_of(values)
+    text = bytes_of(values)
+    offsets = offsets_of(values)
     used, starts = np.unique(batch.stream, return_index=True)
     edges = (offsets[np.append(starts, len(batch))] - offsets[0]).tolist()
     streams = [

@@ -293,7 +293,8 @@ def _repaired(body: bytes, message: str, reserve: Reserve) -> bytes:
     if (found := _TRAILING.search(message)) is None:
         return with_escaped_controls(body, reserve)
     # Loki ignores all that follows the object. We refuse it if it may hold entries.
-    valid, end = valid_json_of(body), int(found[1]) - 1
+    valid = valid_json_of(body)
+    end = int(found[1]) - 1
     return body if _MORE_JSON.search(valid, end) else valid[:end]
 
 
@@ -310,7 +311,8 @@ def _timestamps_of(entries: Sequence[_Entry], streams: _Streams) -> Timestamps:
     try:
         return parse_timestamps([entry.timestamp for entry in entries])
     except NotTimestamp as error:
-        place, text = _place_of(error.row, streams), entries[error.row].timestamp
+        place = _place_of(error.row, streams)
+        text = entries[error.row].timestamp
         shown = quote(text[:SHOWN_CHARS_MAX]) if text else "missing or empty"
         raise ValidationFailed(
             f"{PREFIX}{error}; {place}[0] is {shown}, but {TIMESTAMP}"

@@ -28,7 +28,8 @@ def reserve_decoded(reservation: BodyReservation, size_bytes: int) -> None:
 
     Raises: Overloaded; BodyTooLarge if the push would not fit an idle server either.
     """
-    needed, limit = reservation.bytes_reserved + size_bytes, reservation.inflight.total
+    needed = reservation.bytes_reserved + size_bytes
+    limit = reservation.inflight.total
     if needed > limit:
         raise BodyTooLarge(
             f"request body too large: {needed} bytes, limit: {limit} bytes; "
@@ -89,7 +90,8 @@ class PushBody:
         return len(self._plain.data)
 
     def plain(self) -> PlainBody:
-        plain, self._plain = self._plain or self._plain_up_to(SMALL_BYTES_MAX), None
+        plain = self._plain or self._plain_up_to(SMALL_BYTES_MAX)
+        self._plain = None
         if plain is None:
             raise TooLargeForGroup
         return plain._replace(reserve=self._add_in_group)
@@ -124,7 +126,8 @@ class PushBody:
         self._decoded_bytes += size_bytes
 
     async def decoded_separately(self) -> EntryBatch:
-        data, self.data = self.data, b""  # so that the body can be freed early
+        data = self.data
+        self.data = b""  # so that the body can be freed early
         decoded = await self.caps.large.decode(
             self.decoder,
             self.holding.tenant,

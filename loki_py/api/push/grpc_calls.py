@@ -34,11 +34,16 @@ NO_RECORDS_STATUS = 422
 TEXT_BYTES_MAX = 2_048
 """The maximum size of an error message; clients accept only 8 KiB of gRPC trailers."""
 
-_GZIP_MAGIC, _ZLIB_MAGIC = b"\x1f\x8b", b"\x78"
+_GZIP_MAGIC = b"\x1f\x8b"
+_ZLIB_MAGIC = b"\x78"
 
 # gRPC status codes.
-OK, INVALID_ARGUMENT, PERMISSION_DENIED, RESOURCE_EXHAUSTED = 0, 3, 7, 8
-UNAVAILABLE, UNAUTHENTICATED = 14, 16
+OK = 0
+INVALID_ARGUMENT = 3
+PERMISSION_DENIED = 7
+RESOURCE_EXHAUSTED = 8
+UNAVAILABLE = 14
+UNAUTHENTICATED = 16
 _CODES = {
     401: UNAUTHENTICATED,
     403: PERMISSION_DENIED,
@@ -81,7 +86,8 @@ class PushMethod:
         headers = [(name, text) for name, text in metadata if isinstance(text, str)]
         context = self.acceptor.context
         started_ns = context.clock.monotonic_ns()
-        status, response = 200, CallResponse(OK, b"")
+        status = 200
+        response = CallResponse(OK, b"")
         try:
             with context.metrics.in_flight(METHOD, self.route):
                 await self._accept(headers, read, client)
@@ -176,7 +182,8 @@ def cut_for_trailers(text: str) -> str:
     In that trailer, each byte that is not printable ASCII takes three bytes.
     """
     end = "…"
-    room, length = TEXT_BYTES_MAX - len(quote(end)), 0
+    room = TEXT_BYTES_MAX - len(quote(end))
+    length = 0
     for position, char in enumerate(text[: TEXT_BYTES_MAX + 1]):
         is_plain = " " <= char <= "~" and char != "%"
         room -= 1 if is_plain else 3 * len(char.encode())

@@ -155,8 +155,10 @@ def loki_port(config: Config, certificates: ServerCertificates | None) -> GrpcPo
     Args:
         certificates: those of HTTP.
     """
-    server, tls = config.server, config.server.grpc_tls_config
-    address, number = server.grpc_listen_address, server.grpc_listen_port
+    server = config.server
+    tls = config.server.grpc_tls_config
+    address = server.grpc_listen_address
+    number = server.grpc_listen_port
     if address in _WILDCARDS or _LOOPBACK.fullmatch(server.http_listen_address):
         address = server.http_listen_address
     if tls.is_on and (tls.is_mutual or not server.http_tls_config.is_mutual):

@@ -121,7 +121,8 @@ class PushHandlers:
     def _begin(self, tenant: str) -> None:
         """Count a call; raise Overloaded if the tenant has used up its share."""
         if not self._calls_in_flight.take(tenant, 1):
-            count, limit = self._calls_in_flight.taken + 1, self._calls_in_flight.total
+            count = self._calls_in_flight.taken + 1
+            limit = self._calls_in_flight.total
             if count <= limit:
                 raise Overloaded(
                     f"too many concurrent calls of this tenant; all share {limit}"

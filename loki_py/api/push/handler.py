@@ -154,7 +154,8 @@ class PushRoute:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handle one push, and count it in metrics."""
-        context, dialect = self.acceptor.context, self.dialect
+        context = self.acceptor.context
+        dialect = self.dialect
         route = dialect.routes[scope["path"]]
         started_ns = context.clock.monotonic_ns()
         status = 204
@@ -187,7 +188,8 @@ class PushRoute:
         )
 
     async def _accept(self, scope: Scope, receive: Receive) -> bytes | None:
-        acceptor, headers = self.acceptor, dict(scope["headers"])
+        acceptor = self.acceptor
+        headers = dict(scope["headers"])
         acceptor.context.check_running()
         tenant, origin = await acceptor.context.pusher_of(
             scope["headers"], _address_of(scope), self.dialect.gate

@@ -57,7 +57,9 @@ class _LinesSubmit:
         context: ApiContext,
         caps: PushCaps,
     ) -> None:
-        self._distributor, self._clock, self._caps = distributor, context.clock, caps
+        self._distributor = distributor
+        self._clock = context.clock
+        self._caps = caps
         self._overrides = overrides
         self._threads = FairThreadPool(
             THREADS, each_max=1, name="lines", niceness=POOL_NICENESS
@@ -70,7 +72,8 @@ class _LinesSubmit:
         reservation: BodyReservation,
         origin: Origin,
     ) -> bytes | None:
-        limits, now_ns = self._overrides.limits_of(tenant), self._clock.now_ns()
+        limits = self._overrides.limits_of(tenant)
+        now_ns = self._clock.now_ns()
         lines_count, size_bytes, decoded = await asyncio.wrap_future(
             self._threads.of(tenant).submit(
                 self._decoded, pushed, reservation, limits, now_ns
@@ -122,7 +125,9 @@ class _LinesSubmit:
 
 def _measured(chunks: Iterator[bytes]) -> tuple[int, int]:
     """Return the number of lines, and their size; raise BodyTooLarge."""
-    breaks, size_bytes, chunk = 0, 0, b""
+    breaks = 0
+    size_bytes = 0
+    chunk = b""
     for chunk in filter(None, chunks):
         breaks += chunk.count(b"\n")
         size_bytes += len(chunk)

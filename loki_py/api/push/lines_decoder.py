@@ -92,8 +92,10 @@ def _decoded(
     limits: Limits,
 ) -> DecodedLines:
     """Raises: Unreadable, also if a line would be left out."""
-    notes, labels = file.notes, given.labels()
-    batches, size_bytes = [], 0
+    notes = file.notes
+    labels = given.labels()
+    batches = []
+    size_bytes = 0
     for batch in assembly.batches_of(frames, {}, labels, notes.lines, is_live=False):
         if batch.metadata and not limits.allow_structured_metadata:
             raise Unreadable("its fields would be structured metadata, which is off")

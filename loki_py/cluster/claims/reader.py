@@ -85,7 +85,8 @@ class ClaimReader:
         return self._headers.is_unreachable or self._withdrawal.is_due
 
     async def _look_up(self) -> _Lookup:
-        wanted, self._wanted = self._wanted, set()
+        wanted = self._wanted
+        self._wanted = set()
         try:
             async with asyncio.timeout(LOOKUP_S_MAX):
                 return await self._read(wanted)
@@ -136,7 +137,9 @@ class ClaimReader:
 def _knows_all(known: ReadSet, keys: Keys) -> bool:
     """Whether a read counts every holder and running repair, as they are now."""
     lost = {marker.tenure for marker in known.lost}
-    return all(marker.tenure in lost for marker in running_in(keys).values()) and all(
+    if any(marker.tenure not in lost for marker in running_in(keys).values()):
+        return False
+    return all(
         (before := known.holders.get(name)) is not None
         and (before.disk_id, before.placement) == (holder.disk_id, holder.placement)
         for name, holder in holders_in(keys).items()

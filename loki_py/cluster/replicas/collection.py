@@ -81,7 +81,8 @@ class Collector(Generic[T]):
 
         Raises: RequestRejected if an instance refuses the request.
         """
-        running, found = self._running, self._found
+        running = self._running
+        found = self._found
         try:
             self._begin(each for each in self.tracker.pending() if each not in spare)
             await self._wait(spare)
@@ -98,7 +99,8 @@ class Collector(Generic[T]):
 
     def affected(self) -> Affected | None:
         """Return from when on the failures so far affect the tenant, if they do."""
-        tracker, tenant = self.tracker, self.tenant
+        tracker = self.tracker
+        tenant = self.tenant
         pending = {each.instance_id for each in tracker.pending()}
         own = {
             tenure: {tenant: claims[tenant]} if tenant in claims else {}

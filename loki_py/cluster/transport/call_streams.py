@@ -74,7 +74,8 @@ class _Writer:
 
     def __init__(self, stream: Any, bytes_max: int) -> None:
         self.queued: dict[int, Request | Response] = {}
-        self._stream, self._bytes_max = stream, bytes_max
+        self._stream = stream
+        self._bytes_max = bytes_max
         self._changed = asyncio.Event()
         self._is_finishing = False
 
@@ -117,7 +118,8 @@ class CallStream:
     def __init__(
         self, instance_id: str, open_stream: Callable[[], Any], bytes_max: int
     ) -> None:
-        self._instance_id, self._open_stream = instance_id, open_stream
+        self._instance_id = instance_id
+        self._open_stream = open_stream
         self._bytes_max = bytes_max
         self._numbers = itertools.count()
         self._writer: _Writer | None = None
@@ -128,7 +130,8 @@ class CallStream:
         self, method: str, data: bytes, stamp: str | None, timeout_s: float
     ) -> bytes:
         """Return the response. Raises: the errors of `grpc_calls.failures_of`."""
-        loop, number = asyncio.get_running_loop(), next(self._numbers)
+        loop = asyncio.get_running_loop()
+        number = next(self._numbers)
         writer = self._writer or self._open()
         done: asyncio.Future[bytes] = loop.create_future()
         self._waiting[number] = done
@@ -192,7 +195,9 @@ async def serve_stream(
 
     Calls that have begun get their responses in either case.
     """
-    running, ends, writer = Tasks(), Tasks(), _Writer(stream, bytes_max)
+    running = Tasks()
+    ends = Tasks()
+    writer = _Writer(stream, bytes_max)
 
     async def respond(request: Request) -> None:
         writer.send(await serve(request))

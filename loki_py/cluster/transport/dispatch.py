@@ -100,7 +100,8 @@ class Dispatcher:
     ) -> None:
         self._methods = {n: m for each in calls for n, m in each.methods().items()}
         self._received = {name: received.labels(name) for name in self._methods}
-        self._callee, self._settings = callee, settings
+        self._callee = callee
+        self._settings = settings
         self._running_count = 0
         self._stopping: asyncio.Future[None] = asyncio.Future()
 
@@ -145,7 +146,8 @@ class Dispatcher:
         bytes_max = self._settings.grpc_message_bytes_max
 
         async def serve(request: Request) -> Response:
-            number, name = request.number, request.method
+            number = request.number
+            name = request.method
             if name not in MULTIPLEXED or name not in self._methods:
                 return Response(number, refusal=f"it does not serve {name}")
             try:

@@ -75,7 +75,8 @@ def error_of_call(instance_id: str, error: "grpc.aio.AioRpcError") -> LokiError:
                 return error_of(_REJECTIONS.decode(value))
             except msgspec.DecodeError:
                 break
-    code, details = error.code(), _PREAMBLE.sub("", error.details() or "")
+    code = error.code()
+    details = _PREAMBLE.sub("", error.details() or "")
     summary = _STATUS_MESSAGES.get(code, code.name.lower())
     return InstanceLost(instance_id, f"{summary}: {details[:200]}")
 

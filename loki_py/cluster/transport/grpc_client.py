@@ -340,6 +340,7 @@ class GrpcIngester:
             loop.call_later(RELEASE_S, lambda: self._releases.start(self._release()))
 
     async def _release(self) -> None:
-        (first, *more), self._ended = self._ended, []
+        first, *more = self._ended
+        self._ended = []
         with suppress(LokiError):  # the instance ends unused sessions by itself
             await self.fetch("Release", wire.ReleaseRequest(first, more))

@@ -69,7 +69,8 @@ class GrpcServer:
 
         Raises: NotReady if the port is in use.
         """
-        settings, tls = self._settings, self._settings.grpc_tls_config
+        settings = self._settings
+        tls = self._settings.grpc_tls_config
         server = self._network.server(
             names.server_options(settings.grpc_message_bytes_max),
             calls_max=settings.grpc_calls_max + STREAMS_MAX,

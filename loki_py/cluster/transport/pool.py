@@ -93,7 +93,8 @@ class IngesterPool:
 
     async def stop(self) -> None:
         """Close every channel at once, which cancels its running calls."""
-        clients, self._clients = self._clients, {}
+        clients = self._clients
+        self._clients = {}
         for client in clients.values():
             await client.ingester.channel.close()
 

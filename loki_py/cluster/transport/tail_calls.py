@@ -148,8 +148,10 @@ class PolledSubscription:
     def __init__(
         self, peer: Peer, tenant: str, labels: LabelCache, tasks: Tasks
     ) -> None:
-        self._peer, self._tenant = peer, tenant
-        self._labels, self._tasks = labels, tasks
+        self._peer = peer
+        self._tenant = tenant
+        self._labels = labels
+        self._tasks = tasks
         self._session = ""
         self._selectors: Sequence[Followed] = ()
 

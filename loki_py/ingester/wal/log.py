@@ -149,7 +149,8 @@ class SegmentWriter:
             raise self._abandon_segment(header.number, error) from error
         self._file.keep()
         self._unsynced = self._sync == "interval"
-        self.unavailable, self._retry_ns = "", 0
+        self.unavailable = ""
+        self._retry_ns = 0
         self.stats.groups += 1
         return self._file.bytes
 
@@ -191,7 +192,8 @@ class SegmentWriter:
     def _abandon_segment(self, number: int, error: OSError) -> DurabilityFailed:
         if self._file is not None:
             self._file.abandon()
-            self._file, self._unsynced = None, False
+            self._file = None
+            self._unsynced = False
             self.stats.segments_abandoned += 1
         self._retry_ns = min(max(2 * self._retry_ns, RETRY_NS_MIN), RETRY_NS_MAX)
         self.retry_at_ns = self._monotonic_ns() + self._retry_ns
@@ -206,7 +208,8 @@ class _Append(NamedTuple):
     done: "asyncio.Future[None]"
 
 
-_SEGMENT_OF, _BYTES_OF = attrgetter("header.number"), attrgetter("bytes")
+_SEGMENT_OF = attrgetter("header.number")
+_BYTES_OF = attrgetter("bytes")
 
 
 class Log:
@@ -225,7 +228,8 @@ class Log:
         monotonic_ns: Callable[[], int] = time.monotonic_ns,
     ) -> None:
         self._folder = folder
-        self._settings, self._monotonic_ns = settings, monotonic_ns
+        self._settings = settings
+        self._monotonic_ns = monotonic_ns
         # Only the writer thread changes these; others may read plain attributes.
         self._writer = SegmentWriter(folder, disk or Disk(), settings, monotonic_ns)
         self._in_flight: list[_Append] = []
@@ -324,7 +328,8 @@ class Log:
         assert self._loop is not None
         done = self._loop.create_future()
         header = self._header
-        segment, buffers = header.number, encode_record(record, header)
+        segment = header.number
+        buffers = encode_record(record, header)
         item = _Append(header, buffers, sum(map(len, buffers)), done)
         with self._lock:
             if segment != self._header.number:
@@ -356,7 +361,8 @@ class Log:
         with self._lock:
             self._header = self._new_header(self._header.number + 1)
         self._wakeups.put(None)
-        appended, self._appended = self._appended, {}
+        appended = self._appended
+        self._appended = {}
         return list(appended.values())
 
     def release(self, refs: Iterable[SegmentRef]) -> None:
@@ -420,8 +426,10 @@ class Log:
         with contextlib.suppress(Empty):
             self._wakeups.get(timeout=self._writer.seconds_to_sync())
         with self._lock:
-            group, self._queue = self._queue, []
-            self._in_flight, stopping = group, self._stopping
+            group = self._queue
+            self._queue = []
+            self._in_flight = group
+            stopping = self._stopping
         for _, items in groupby(group, _SEGMENT_OF):
             self._commit(list(items))
         with self._lock:

@@ -129,7 +129,8 @@ class SegmentFile:
         self._disk = disk
         self.number = header.number
         self.bytes = 0
-        self._written = self._uncached = 0
+        self._written = 0
+        self._uncached = 0
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_APPEND | os.O_CLOEXEC
         self._descriptor = os.open(self._path, flags, 0o644)
         try:
