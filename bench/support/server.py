@@ -169,7 +169,7 @@ def workers_of(pid: int) -> list[int]:
     found = []
     for one in tree_of(pid):
         with _unless_ended(one, pid):
-            if b"app.worker_process" in Path(f"/proc/{one}/cmdline").read_bytes():
+            if b".worker_process" in Path(f"/proc/{one}/cmdline").read_bytes():
                 found.append(one)
     return found
 

@@ -11,11 +11,12 @@ and `retention_log`), `ruler`, `feeder` and the optional `lake`, with extra `lis
 
 `cluster` makes the process a member, from its `rings`, `routing`, `proofs` and
 `ring_ingester`; `serving` lets others call it. They use `member_settings`,
-`membership`, `stateful_set`, `shared_formats` and `ring_metrics`. `machine` and
-`memory` manage host resources. `http_server` listens, `http_protocol` and `websockets`
-limit connections, and `stop_deadline` limits shutdown time. `body_process` and
-`merge_process` are child processes; `store_checks`, `local_checks` and `backups` (with
-`backup_update`, `backup_losses` and `backup_checks`) implement CLI commands.
+`membership`, `stateful_set`, `shared_formats` and `ring_metrics`. `lock`,
+`permissions`, `machine` and `memory` manage host resources. `http_server` listens,
+`http_protocol` and `websockets` limit connections, and `stop_deadline` limits shutdown
+time. `body_process` and `merge_process` are child processes; `store_checks`,
+`local_checks` and `backups` (with `backup_update`, `backup_losses` and `backup_checks`)
+implement CLI commands.
 
 With `worker_settings`, the main process has `workers`, which it starts through
 `worker_sockets`. Each is a `worker_process`, whose `worker_server` runs a `worker`.

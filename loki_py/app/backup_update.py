@@ -15,16 +15,11 @@ import msgspec
 
 from loki_py.app.backup_checks import begins_with, is_block_file, is_segment
 from loki_py.app.backup_losses import Comparison
+from loki_py.app.volumes import OBJECTS
 from loki_py.compaction.catalog import FileSummary, pack_keys_of
 from loki_py.model.object_keys import FEEDER_FOLDER
 from loki_py.storage import journal
-from loki_py.storage.backup import (
-    OBJECTS,
-    Copied,
-    Staging,
-    files_in,
-    parts_of_store,
-)
+from loki_py.storage.backup import Copied, Staging, files_in, parts_of_store
 from loki_py.storage.journal import lasting_of
 
 VERSION = 1

@@ -8,14 +8,14 @@ import msgspec
 
 from loki_py.app import former_store, installation, volumes
 from loki_py.app.backup_update import VERSION, Manifest, Updated, update
-from loki_py.app.machine import LOCK_NAME, DataLock
-from loki_py.app.member_settings import is_clustered
+from loki_py.app.lock import LOCK_NAME, DataLock
+from loki_py.app.volumes import OBJECTS
 from loki_py.base.system.durable_files import write_durably
 from loki_py.base.system.folders import sync_folder
 from loki_py.config.schema import Config
 from loki_py.errors import ConfigInvalid, CorruptData, UnknownVersion
 from loki_py.ingester import disk_id
-from loki_py.storage.backup import OBJECTS, Copied, finish_swap, remove_leftovers
+from loki_py.storage.backup import Copied, finish_swap, remove_leftovers
 from loki_py.storage.documents import decode_versioned
 
 MARK = "is-backup"
@@ -97,7 +97,7 @@ def sources_of(config: Config) -> dict[str, Path]:
     return {
         installation.NAME: data / installation.NAME,
         former_store.MARK: data / former_store.MARK,
-        **({} if is_clustered(config) else {volumes.RECORDS: data / volumes.RECORDS}),
+        **({} if config.is_clustered else {volumes.RECORDS: data / volumes.RECORDS}),
         "ruler-wal": Path(config.ruler_wal_directory),
         "patterns": Path(config.pattern_directory),
         **volumes.folders_of(config),

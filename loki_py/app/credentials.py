@@ -13,7 +13,6 @@ from loki_py.api.auth.login import Login
 from loki_py.api.auth.tenants import Tenancy
 from loki_py.api.auth.tokens import TokenRegistry
 from loki_py.app.base import Base
-from loki_py.app.member_settings import is_clustered
 from loki_py.base.runtime.lifecycle import Service
 from loki_py.base.runtime.reloading import ReloadStatus
 from loki_py.base.system.extras import require_extra
@@ -76,7 +75,7 @@ class Credentials:
     def _update_digests(self) -> None:
         """Describe what the members of a cluster must agree on."""
         base, settings = self._base, self._base.config.security
-        if not (settings.enabled and is_clustered(base.config)):
+        if not (settings.enabled and base.config.is_clustered):
             return
         issuers = [
             each.model_dump(exclude=_LOCAL_FIELDS) for each in settings.all_issuers

@@ -3,7 +3,6 @@
 import asyncio
 
 from loki_py.app.base import Base
-from loki_py.app.member_settings import is_clustered
 from loki_py.app.probes import Probe
 from loki_py.config.schema import Config
 
@@ -21,7 +20,7 @@ class EtcdProbe(Probe):
     @staticmethod
     def is_needed(config: Config) -> bool:
         endpoints = config.common.ring.kvstore.etcd.endpoints
-        return is_clustered(config) and len(endpoints) > 1
+        return config.is_clustered and len(endpoints) > 1
 
     async def stop(self) -> None:
         await super().stop()

@@ -10,7 +10,6 @@ from typing import Any, TypeAlias
 
 from loki_py.api.auth.audit import AuditLog
 from loki_py.app.base import Base
-from loki_py.app.member_settings import is_clustered
 from loki_py.config.certificates import ServerCertificates, read_client_files
 from loki_py.config.ruler_schema import RulerConfig
 from loki_py.errors import ConfigInvalid
@@ -22,7 +21,7 @@ Check: TypeAlias = tuple[str, Callable[[], object]]
 
 def file_checks_of(base: Base) -> Iterator[Check]:
     """Yield the checks of this process, except for files that a `Reloader` reads."""
-    config, is_member = base.config, is_clustered(base.config)
+    config, is_member = base.config, base.config.is_clustered
     tls = config.server.grpc_tls_config
     if tls.is_on and (is_member or config.server.grpc_listen_port):
         yield "server.grpc_tls_config", partial(ServerCertificates, tls)

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from loki_py.app.machine import instance_id_of
+from loki_py.app.installation import instance_id_of
 from loki_py.base.runtime.logs import logger_of
 from loki_py.config.schema import Config
 from loki_py.model.object_keys import parts_of_key

@@ -16,7 +16,7 @@ from loki_py.api.backends import PartialSource
 from loki_py.app.base import Base, Component
 from loki_py.app.installation import id_in_directory
 from loki_py.app.machine import with_bounded_heads
-from loki_py.app.member_settings import disk_folders_of, index_lag_ns, is_clustered
+from loki_py.app.member_settings import disk_folders_of, index_lag_ns
 from loki_py.app.membership import Shutdown
 from loki_py.app.volumes import Volumes
 from loki_py.app.worker_settings import threads_count_of
@@ -148,7 +148,7 @@ def ingesters_of(base: Base, patterns: Patterns | None) -> Ingesters:
         base, base.workers.scans if base.workers else None
     )
     new_rates = partial(Rates, base.overrides, base.clock.monotonic_ns)
-    if not is_clustered(base.config):
+    if not base.config.is_clustered:
         own = _ingester_of(base, patterns, ownership=owns_everything, claims=None)
         return Ingesters(
             own=own,
@@ -243,7 +243,7 @@ def _ingester_of(
         wal_folder=Path(config.wal_directory),
         block_folder=Path(config.block_directory),
         flush_folder=Path(config.common.path_prefix) / "flush",
-        index_lag_ns=index_lag_ns(config) if is_clustered(config) else 0,
+        index_lag_ns=index_lag_ns(config) if config.is_clustered else 0,
         erase_delay_ns=config.compactor.grace_ns,
         removals=Removals.of(config),
     )

@@ -1,5 +1,10 @@
-"""The id of a single-process installation; a cluster's id is in `ring.identity`."""
+"""The ids of an instance, and of a single-process installation.
 
+A cluster's id is in `ring.identity`.
+"""
+
+import re
+import socket
 from contextlib import suppress
 from pathlib import Path
 
@@ -9,6 +14,8 @@ from loki_py.ring.identity import id_of
 
 NAME = "installation"
 """The name of the id file in the data directory."""
+
+_NOT_IN_IDS = re.compile(r"[^a-z0-9-]+")
 
 log = logger_of("compactor")
 
@@ -24,3 +31,9 @@ def id_in_directory(directory: Path, new_id: str) -> str:
     except OSError as error:  # a full disk must not stop the deletion that frees it
         log.warning("id not stored", path=str(path), reason=str(error))
     return new_id
+
+
+def instance_id_of(configured: str) -> str:
+    """Return the configured id, or one made from the name of the machine."""
+    name = configured or socket.gethostname()
+    return _NOT_IN_IDS.sub("-", name.lower()).strip("-") or "ingester"

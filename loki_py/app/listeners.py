@@ -7,7 +7,6 @@ from loki_py.api.context import ApiContext
 from loki_py.api.listener import Listener, ListenerContext, Listening
 from loki_py.api.push.grpc_listeners import LOKI_GRPC, OTLP_GRPC
 from loki_py.app.base import Base
-from loki_py.app.member_settings import is_clustered
 from loki_py.config.certificates import Certificates
 from loki_py.config.schema import Config
 
@@ -56,7 +55,7 @@ def may_use_grpc_port(config: Config, roles: Collection[str]) -> bool:
     The default port stays free for an ingester, or a Loki, on the same machine.
     """
     given = config.server.model_fields_set
-    if not is_clustered(config):
+    if not config.is_clustered:
         return not given.isdisjoint({"grpc_listen_port", "grpc_listen_address"})
     return "grpc_listen_port" in given and {"ingester", "querier"}.isdisjoint(roles)
 

@@ -1,23 +1,14 @@
-"""The machine's memory, open files and disks, and the data directory.
+"""The machine's memory, open files and disks, and the settings that depend on them."""
 
-One process at a time uses the directory, and other users cannot read it.
-"""
-
-import fcntl
 import os
-import re
 import resource
-import socket
-import stat
-from dataclasses import dataclass
 from pathlib import Path
 
 from loki_py.base.runtime.logs import logger_of
-from loki_py.base.system.folders import make_folder
 from loki_py.base.system.linux import filesystem_of
 from loki_py.base.system.resources import cgroup_memory_limits, usable_cores
-from loki_py.config.schema import Config, DistributorConfig, IngesterConfig
-from loki_py.errors import ConfigInvalid, NotReady
+from loki_py.config.schema import DistributorConfig, IngesterConfig
+from loki_py.errors import ConfigInvalid
 from loki_py.ingester.generation import SEALED_MAX
 
 FILES_WARN_BELOW = 1_024
@@ -45,8 +36,6 @@ _LOCAL_FILESYSTEMS = {
     "apfs", "bcachefs", "btrfs", "ext2", "ext3", "ext4", "f2fs", "overlay", "ramfs",
     "tmpfs", "xfs", "zfs",
 }  # fmt: skip
-
-_NOT_IN_IDS = re.compile(r"[^a-z0-9-]+")
 
 _log = logger_of("server")
 
@@ -119,87 +108,3 @@ def with_bounded_pushes(
         if name not in config.model_fields_set
     }
     return config.model_copy(update=lowered)
-
-
-LOCK_NAME = "lock"
-
-
-@dataclass(slots=True)
-class DataLock:
-    """Locks a directory from `start` to `stop`, or in a `with` block.
-
-    The lock is released at once if its process is killed, so a new process can start.
-    """
-
-    directory: Path
-    _descriptor: int = -1
-
-    async def start(self) -> None:
-        self.__enter__()
-
-    async def stop(self) -> None:
-        self.__exit__()
-
-    def __enter__(self) -> None:
-        """Make the directory and take its lock.
-
-        Raises: NotReady if another process has the lock or the directory cannot be
-        made; OSError.
-        """
-        try:
-            make_folder(self.directory)
-        except OSError as error:
-            raise NotReady(
-                f"cannot create the directory {self.directory}: {error.strerror}"
-            ) from None
-        path = self.directory / LOCK_NAME
-        descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            os.close(descriptor)
-            raise NotReady(f"{self.directory} is in use by another process") from None
-        self._descriptor = descriptor
-
-    def __exit__(self, *_: object) -> None:
-        os.close(self._descriptor)
-        self._descriptor = -1
-
-
-def instance_id_of(configured: str) -> str:
-    """Return the configured id, or one made from the name of the machine."""
-    name = configured or socket.gethostname()
-    return _NOT_IN_IDS.sub("-", name.lower()).strip("-") or "ingester"
-
-
-def create_privately(config: Config) -> None:
-    """Deny other users of this machine access to what this process creates."""
-    denied = 0o027 if config.security.group_may_read else 0o077
-    os.umask(os.umask(denied) | denied)
-
-
-def keep_private(config: Config) -> None:
-    """Deny other users of this machine access to our existing and future files.
-
-    Existing files keep their modes, because restricting their folders is enough. The
-    data directory itself keeps its mode too, because it may hold other people's files.
-    """
-    for_group = config.security.group_may_read
-    create_privately(config)
-    for name in (config.wal_directory, config.block_directory, config.chunks_directory):
-        _close(Path(name), 0o007 if for_group else 0o077)
-
-
-def _close(folder: Path, denied: int) -> None:
-    try:
-        mode = stat.S_IMODE(folder.stat().st_mode)
-        if mode & denied:
-            folder.chmod(mode & ~denied)
-    except FileNotFoundError:
-        return
-    except OSError as error:
-        _log.info(
-            "a folder is readable by other users",
-            folder=str(folder),
-            error=error.strerror,
-        )

@@ -27,10 +27,6 @@ HEAD_STAGGER_MAX = 0.3
 _WILDCARDS = {"", "0.0.0.0", "::"}  # noqa: S104
 
 
-def is_clustered(config: Config) -> bool:
-    return config.common.ring.kvstore.store != "inmemory"
-
-
 def check_cluster(config: Config, roles: Collection[str]) -> None:
     """Check the settings that all members of a cluster need."""
     storage = config.common.storage

@@ -12,7 +12,6 @@ from loki_py.api.backends import QuerierBackend
 from loki_py.app.base import Base, Component
 from loki_py.app.deletion import Deletion
 from loki_py.app.ingester import Ingesters, Patterns
-from loki_py.app.member_settings import is_clustered
 from loki_py.base.runtime.lifecycle import Hooks, Service
 from loki_py.config.limits import Overrides
 from loki_py.querier.exec.served import ServedLeaves, ShardCalls
@@ -127,7 +126,7 @@ def querier_component(
     if patterns is not None:
         factor = (
             base.config.common.replication_factor
-            if is_clustered(base.config)
+            if base.config.is_clustered
             else math.inf
         )
         pattern_querier = PatternQuerier(

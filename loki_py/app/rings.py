@@ -13,9 +13,9 @@ from loki_py.base.runtime.clock import new_ulid
 from loki_py.base.runtime.lifecycle import Service
 from loki_py.ring.claim_keys import ClaimKeys
 from loki_py.ring.heartbeats import Heartbeats
+from loki_py.ring.holder_mirror import HeaderMirror
 from loki_py.ring.holders import HolderRing
 from loki_py.ring.identity import OwnIdentity
-from loki_py.ring.key_mirror import HeaderMirror
 from loki_py.ring.kv.abc import KvStore
 from loki_py.ring.settings import OwnInstance, RingSettings
 from loki_py.ring.watcher import KeyWatcher, RingWatcher

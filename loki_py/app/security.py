@@ -14,7 +14,6 @@ from loki_py.app.base import Base
 from loki_py.app.credentials import Credentials
 from loki_py.app.file_checks import files_in
 from loki_py.app.listeners import LISTENERS
-from loki_py.app.member_settings import is_clustered
 from loki_py.base.runtime.lifecycle import Hooks, Service
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.metrics import RequestMetrics
@@ -165,7 +164,7 @@ def security_warnings(config: Config) -> Iterator[tuple[str, str]]:
     if syslog.is_on and takes_anyone and _is_remotely_reachable(config.syslog_address):
         yield "syslog.listen_address", "anyone who can reach this address can send logs"
     is_open = _is_remotely_reachable(server.grpc_listen_address)
-    if is_clustered(config) and is_open and not server.grpc_tls_config.is_mutual:
+    if config.is_clustered and is_open and not server.grpc_tls_config.is_mutual:
         yield (
             "server.grpc_listen_address",
             "anyone who can reach this address can act as a cluster member",

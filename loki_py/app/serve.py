@@ -26,8 +26,9 @@ from loki_py.app.http_server import (
     listen,
     watch_client_cas,
 )
-from loki_py.app.machine import check_address_space, keep_private, raise_files_max
+from loki_py.app.machine import check_address_space, raise_files_max
 from loki_py.app.memory import give_back_free_memory, start_collecting
+from loki_py.app.permissions import keep_private
 from loki_py.app.stop_deadline import StopDeadline
 from loki_py.app.wiring import Wired, wire
 from loki_py.base.kernels.sandbox import compiled, release_memories

@@ -13,8 +13,7 @@ from prometheus_client import CollectorRegistry
 from loki_py.app.environment import SYSTEM
 from loki_py.app.limit_checks import overrides_of
 from loki_py.app.local_checks import local_findings
-from loki_py.app.machine import DataLock
-from loki_py.app.member_settings import is_clustered
+from loki_py.app.lock import DataLock
 from loki_py.app.stores import WiredStore, store_of
 from loki_py.app.volumes import Volumes
 from loki_py.base.runtime.clock import Clock, SystemClock
@@ -151,7 +150,7 @@ def _unflushed_tenants(config: Config) -> set[str] | None:
     wal, blocks = Path(config.wal_directory), Path(config.block_directory)
     if (
         config.common.storage.remote
-        or is_clustered(config)
+        or config.is_clustered
         or not os.access(wal, os.R_OK)
     ):
         return None
@@ -169,7 +168,7 @@ def rebuild_all(
     Raises: NotReady if a server uses the data directory or the store; Unavailable.
     """
     clock, folder = SystemClock(), Path(config.common.path_prefix)
-    if is_clustered(config):
+    if config.is_clustered:
         asyncio.run(_check_unused(config, clock))
     objects = [] if config.common.storage.remote else [Path(config.chunks_directory)]
     with (

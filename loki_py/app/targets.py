@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Mapping
 
-from loki_py.app.member_settings import check_cluster, is_clustered
+from loki_py.app.member_settings import check_cluster
 from loki_py.base.runtime.logs import logger_of
 from loki_py.config.schema import Config
 from loki_py.errors import ConfigInvalid
@@ -54,7 +54,7 @@ def roles_of(config: Config) -> frozenset[str]:
             "a comma-separated list of them"
         )
     roles = frozenset[str]().union(*(TARGETS[name] for name in names))
-    if is_clustered(config):
+    if config.is_clustered:
         check_cluster(config, roles)
         if not roles:
             _log.warning("this target runs no component", target=config.target)

@@ -9,7 +9,6 @@ import re
 from dataclasses import dataclass
 from pathlib import Path
 
-from loki_py.app.member_settings import is_clustered
 from loki_py.base.encoding.ulid import ULID_PATTERN
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.system.durable_files import write_durably
@@ -17,7 +16,9 @@ from loki_py.base.system.folders import make_folder, sync_folder
 from loki_py.config.schema import Config
 from loki_py.errors import ConfigInvalid
 from loki_py.ingester.wal.segment_file import segment_numbers
-from loki_py.storage.backup import OBJECTS
+
+OBJECTS = "chunks"
+"""The name of the object store's folder in records and backups."""
 
 RECORDS = "volumes"
 """The folder of the records, in the data directory."""
@@ -78,7 +79,7 @@ class Volumes:
 
     def __init__(self, config: Config) -> None:
         self._data = Path(config.common.path_prefix)
-        self._folders = {} if is_clustered(config) else folders_of(config)
+        self._folders = {} if config.is_clustered else folders_of(config)
 
     def missing(self) -> list[Record]:
         return [each for each in self._records() if not each.mark.exists()]

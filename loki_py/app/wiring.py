@@ -31,10 +31,11 @@ from loki_py.app.distributor import distributor_component
 from loki_py.app.environment import SYSTEM, Environment
 from loki_py.app.feeder import feeder_component
 from loki_py.app.ingester import Ingesters, Patterns, ingester_component, ingesters_of
+from loki_py.app.installation import instance_id_of
 from loki_py.app.limit_checks import overrides_of
 from loki_py.app.listeners import listeners_of
-from loki_py.app.machine import DataLock, instance_id_of
-from loki_py.app.member_settings import clustered, is_clustered
+from loki_py.app.lock import DataLock
+from loki_py.app.member_settings import clustered
 from loki_py.app.membership import Shutdown
 from loki_py.app.querier import ReadPath, querier_component
 from loki_py.app.retention_log import log_retention
@@ -251,11 +252,11 @@ def _base_of(
     config: Config, environment: Environment, registry: CollectorRegistry
 ) -> Base:
     roles, instance_id = roles_of(config), instance_id_of(config.common.instance_id)
-    if is_clustered(config):
+    if config.is_clustered:
         config = clustered(config, instance_id)
     config = with_workers_resolved(config, environment.memory_bytes())
     overrides = overrides_of(config, registry)
-    member_id = instance_id if is_clustered(config) else ""
+    member_id = instance_id if config.is_clustered else ""
     store = store_of(config, environment, registry, member_id=member_id)
     is_logged = config.operational_config.limited_log_push_errors
     refusals = RefusalLog(

@@ -473,6 +473,10 @@ class Config(Section):
         return self.syslog.listen_address or self.server.http_listen_address
 
     @property
+    def is_clustered(self) -> bool:
+        return self.common.ring.kvstore.store != "inmemory"
+
+    @property
     def wal_directory(self) -> str:
         return self.ingester.wal.directory or self._below_prefix("wal")
 

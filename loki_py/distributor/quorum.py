@@ -17,7 +17,7 @@ from loki_py.distributor.stream_sets import (
 )
 from loki_py.errors import LokiError, Overloaded, QuorumNotReached, RequestRejected
 from loki_py.ring.desc import InstanceDesc
-from loki_py.ring.replication import quorum_of
+from loki_py.ring.lookup import quorum_of
 
 
 def too_few_replicas(

@@ -24,8 +24,7 @@ from loki_py.distributor.stream_sets import StreamSet, mask_of, set_of_range
 from loki_py.errors import LokiError, Overloaded, Unavailable
 from loki_py.model.group_batch import GroupBatch, PushKind
 from loki_py.ring.desc import InstanceDesc
-from loki_py.ring.lookup import ReplicaTable
-from loki_py.ring.replication import quorum_of
+from loki_py.ring.lookup import ReplicaTable, quorum_of
 from loki_py.wire.group_messages import encode_group
 
 BEHIND_SHARE = 0.5

@@ -1,17 +1,18 @@
-"""The stored form of members, heartbeats, holders and repair markers. Pure.
+"""The stored form of members and heartbeats. Pure.
 
 Format (version 1; docs/formats/ring.md): each is one key, its value JSON with the
-fields of `_Wire`. A reader ignores fields that it does not know and rejects versions
-that it does not know.
+fields of `WireEntry`. A reader ignores fields that it does not know and rejects
+versions that it does not know.
 
 Every decoder raises UnknownVersion if a newer program wrote the value, and CorruptData
 if it is not of this format.
 """
 
-from typing import TypeAlias
+from typing import Any, TypeVar
 
 import msgspec
 
+from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.errors import CorruptData, UnknownVersion
 from loki_py.ring.desc import (
     TOKEN_END,
@@ -21,14 +22,11 @@ from loki_py.ring.desc import (
     InstanceState,
     Report,
 )
-from loki_py.ring.holder_desc import Holder, Holding, Key, Repair, RepairMarker
 
 VERSION = 1
 
-Stored: TypeAlias = InstanceDesc | Heartbeat | Key
 
-
-class _Wire(msgspec.Struct, omit_defaults=True):
+class WireEntry(msgspec.Struct, omit_defaults=True):
     """The field names are part of the stored format."""
 
     version: int
@@ -44,8 +42,8 @@ class _Wire(msgspec.Struct, omit_defaults=True):
     disk_id: str = msgspec.field(default="", name="disk")
     release: str = ""
     reads: dict[str, int] = {}
-    holding: Holding | None = None
-    repair: Repair | None = None
+    holding: Any = None  # only holders have these two; see `holders.encoding`
+    repair: Any = None
     report: Report | None = None
     process_id: str = msgspec.field(default="", name="process")
 
@@ -54,66 +52,52 @@ class _WireVersion(msgspec.Struct):
     version: int
 
 
-_MEMBER_FIELDS = {*_Wire.__struct_fields__} - {"version", "holding", "repair"}
-_WIRE = msgspec.json.Decoder(_Wire)
+W = TypeVar("W", bound=WireEntry)
+
+_MEMBER_FIELDS = {*WireEntry.__struct_fields__} - {"version", "holding", "repair"}
 _WIRE_VERSION = msgspec.json.Decoder(_WireVersion)
 
 
-def encode(value: Stored) -> bytes:
-    match value:
-        case InstanceDesc():
-            wire = _wire_of(value)
-        case Holder():
-            wire = _wire_of(value.entry, value.holding)
-        case RepairMarker():
-            wire = _wire_of(value.entry, value.holding, value.repair)
-        case Heartbeat():
-            wire = _Wire(
-                VERSION,
-                instance_id=value.process_id,
-                address="",
-                state=InstanceState.ACTIVE,
-                tokens=(),
-                heartbeat_ns=value.heartbeat_ns,
-            )
+def encode(value: InstanceDesc | Heartbeat) -> bytes:
+    if isinstance(value, InstanceDesc):
+        return msgspec.json.encode(wire_of(value))
+    wire = WireEntry(
+        VERSION,
+        instance_id=value.process_id,
+        address="",
+        state=InstanceState.ACTIVE,
+        tokens=(),
+        heartbeat_ns=value.heartbeat_ns,
+    )
     return msgspec.json.encode(wire)
 
 
 def decode_instance(value: bytes) -> InstanceDesc:
-    return _member_of(_decoded(value))
+    return member_of(decode_wire(value, WireEntry))
 
 
 def decode_heartbeat(value: bytes) -> Heartbeat:
-    wire = _decoded(value)
+    wire = decode_wire(value, WireEntry)
     return Heartbeat(wire.instance_id, wire.heartbeat_ns)
 
 
-def decode_key(value: bytes) -> Key:
-    wire = _decoded(value)
-    if wire.repair is None:
-        return Holder(_member_of(wire), wire.holding)
-    return RepairMarker(_member_of(wire), wire.holding, wire.repair)
-
-
-def _wire_of(
-    member: InstanceDesc, holding: Holding | None = None, repair: Repair | None = None
-) -> _Wire:
+def wire_of(member: InstanceDesc) -> WireEntry:
     fields = {name: getattr(member, name) for name in _MEMBER_FIELDS}
-    return _Wire(VERSION, holding=holding, repair=repair, **fields)
+    return WireEntry(VERSION, **fields)
 
 
-def _member_of(wire: _Wire) -> InstanceDesc:
+def member_of(wire: WireEntry) -> InstanceDesc:
     return InstanceDesc(**{name: getattr(wire, name) for name in _MEMBER_FIELDS})
 
 
-def _decoded(value: bytes) -> _Wire:
+def decode_wire(value: bytes, kind: type[W]) -> W:
     try:
         version = _WIRE_VERSION.decode(value).version
         if version != VERSION:
             raise UnknownVersion(
                 f"ring entry has version {version}; supported is {VERSION}"
             )
-        wire = _WIRE.decode(value)
+        wire = decoder_of(kind).decode(value)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise CorruptData(f"ring entry does not parse: {error}") from error
     _check_tokens(wire.tokens)

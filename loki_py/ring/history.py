@@ -11,8 +11,8 @@ import msgspec
 from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.errors import CorruptData, UnknownVersion
 from loki_py.ring.desc import InstanceDesc
-from loki_py.ring.encoding import decode_key, encode
 from loki_py.ring.holder_desc import Key, Keys, holders_in, markers_in
+from loki_py.ring.holder_encoding import decode_key, encode_key
 
 VERSION = 1
 
@@ -90,7 +90,7 @@ def encode_history(history: History) -> bytes:
         id=history.instance_id,
         revision=history.revision,
         ran_alone=history.ran_alone,
-        keys={name: msgspec.Raw(encode(key)) for name, key in history.keys.items()},
+        keys={name: msgspec.Raw(encode_key(key)) for name, key in history.keys.items()},
     )
     return msgspec.json.encode(wire)
 

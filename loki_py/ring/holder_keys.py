@@ -16,7 +16,7 @@ from loki_py.base.runtime.logs import logger_of
 from loki_py.errors import ValidationFailed
 from loki_py.ring import repairs
 from loki_py.ring.desc import InstanceDesc
-from loki_py.ring.encoding import decode_instance, decode_key, encode
+from loki_py.ring.encoding import decode_instance
 from loki_py.ring.holder_desc import (
     Holder,
     Key,
@@ -25,6 +25,7 @@ from loki_py.ring.holder_desc import (
     holders_in,
     markers_in,
 )
+from loki_py.ring.holder_encoding import decode_key, encode_key
 from loki_py.ring.kv.abc import KvListing, KvStore, KvUnavailable, RevisionConflict
 from loki_py.ring.lifecycler import InstanceSuperseded
 from loki_py.ring.settings import RingSettings
@@ -196,7 +197,7 @@ class HolderKeys:
             keys = keys_in(listing, self._holders)
             changes = changes_of(keys)
             puts = {
-                prefix + name: encode(each) if each else None
+                prefix + name: encode_key(each) if each else None
                 for name, each in changes.items()
             }
             new = {

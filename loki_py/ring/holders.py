@@ -22,7 +22,7 @@ from loki_py.ring import repairs
 from loki_py.ring.desc import InstanceDesc, InstanceState, RingDesc
 from loki_py.ring.holder_desc import Holder, Keys, holders_in
 from loki_py.ring.holder_keys import HolderKeys
-from loki_py.ring.key_mirror import HolderMirror
+from loki_py.ring.holder_mirror import HolderMirror
 from loki_py.ring.kv.abc import KvStore
 from loki_py.ring.replication import ReadSet, read_set
 from loki_py.ring.settings import RingSettings

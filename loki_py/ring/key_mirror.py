@@ -5,20 +5,26 @@ and `corrections` returns the writes that bring the store up to date.
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Generic, NamedTuple, Never, TypeVar
+from typing import Generic, NamedTuple, Protocol, TypeVar
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.errors import CorruptData
 from loki_py.ring.desc import Heartbeat
-from loki_py.ring.encoding import Stored, decode_heartbeat, decode_key
-from loki_py.ring.holder_desc import Key, RepairMarker
+from loki_py.ring.encoding import decode_heartbeat, encode
 from loki_py.ring.kv.abc import KvChange, KvEntry, KvListing
 from loki_py.ring.settings import RingSettings
 
-T = TypeVar("T", bound=Stored)
+
+class Timestamped(Protocol):
+    @property
+    def heartbeat_ns(self) -> int:
+        """When the value was written, by its writer's clock."""
 
 
-class Correction(NamedTuple):
+T = TypeVar("T", bound=Timestamped)
+
+
+class Correction(NamedTuple, Generic[T]):
     """A key that is out of date in the store.
 
     Attributes:
@@ -28,7 +34,7 @@ class Correction(NamedTuple):
 
     key: str
     revision: int
-    value: Stored | None
+    value: T | None
 
 
 class KeyMirror(Generic[T]):
@@ -43,8 +49,13 @@ class KeyMirror(Generic[T]):
     """
 
     def __init__(
-        self, settings: RingSettings, clock: Clock, decode: Callable[[bytes], T | None]
+        self,
+        settings: RingSettings,
+        clock: Clock,
+        decode: Callable[[bytes], T | None],
+        encode: Callable[[T], bytes],
     ) -> None:
+        self.encode = encode
         self.settings = settings
         self._clock = clock
         self._decode = decode
@@ -124,7 +135,7 @@ class KeyMirror(Generic[T]):
         found = {self._name_of(k): each.revision for k, each in listing.entries.items()}
         return found == self._revisions and listing.revision >= self.revision
 
-    def corrections(self) -> list[Correction]:
+    def corrections(self) -> list[Correction[T]]:
         """Return the writes that correct a rolled-back store."""
         return [
             Correction(
@@ -211,37 +222,13 @@ class KeyMirror(Generic[T]):
         return stored.heartbeat_ns > self.heard_ns
 
 
-class HolderMirror(KeyMirror[Key]):
-    """The holders and repair markers of a ring."""
-
-    def __init__(self, ring: RingSettings, clock: Clock) -> None:
-        super().__init__(ring.of_holders, clock, decode_key)
-
-    def corrections(self) -> list[Correction]:
-        """Return the writes that correct a rolled-back store; repair markers last."""
-        found = super().corrections()
-        return sorted(found, key=lambda each: isinstance(each.value, RepairMarker))
-
-    def _is_current(self, stored: Key, known: Key | None) -> bool:
-        # A marker that comes back is kept, since repeating a repair does no harm.
-        is_back = known is None and isinstance(stored, RepairMarker)
-        return is_back or super()._is_current(stored, known)
-
-
 class HeartbeatMirror(KeyMirror[Heartbeat]):
     """The latest heartbeat of each process that has a key."""
 
     def __init__(self, ring: RingSettings, clock: Clock) -> None:
-        super().__init__(ring.of_heartbeats, clock, decode_heartbeat)
+        super().__init__(ring.of_heartbeats, clock, decode_heartbeat, encode)
 
     def _end_change(self) -> None:
         for name in self._values.keys() - self._revisions.keys():  # lost in a rollback
             del self._values[name]
         super()._end_change()
-
-
-class HeaderMirror(KeyMirror[Never]):
-    """Only the revisions of the claims' headers, which reveal every lost claim."""
-
-    def __init__(self, ring: RingSettings, clock: Clock) -> None:
-        super().__init__(ring.of_headers, clock, lambda _: None)

@@ -104,6 +104,12 @@ class ReplicaTable:
         return Ownership(int(widths[is_own].sum()) / TOKEN_END, self.tokens, is_own)
 
 
+def quorum_of(replica_count: int) -> int:
+    """Return the smallest majority."""
+    assert replica_count >= 1
+    return replica_count // 2 + 1
+
+
 def build_table(
     instances: Sequence[InstanceDesc], *, replication_factor: int, zone_aware: bool
 ) -> ReplicaTable:

@@ -18,7 +18,7 @@ from dataclasses import replace
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.time_units import NS_PER_S
 from loki_py.ring.desc import InstanceDesc, InstanceState, RingDesc
-from loki_py.ring.encoding import decode_instance
+from loki_py.ring.encoding import decode_instance, encode
 from loki_py.ring.key_mirror import KeyMirror
 from loki_py.ring.kv.abc import KvEntry
 from loki_py.ring.settings import RingSettings
@@ -32,7 +32,7 @@ class RingMirror(KeyMirror[InstanceDesc]):
     """A local copy of one ring."""
 
     def __init__(self, settings: RingSettings, clock: Clock) -> None:
-        super().__init__(settings, clock, decode_instance)
+        super().__init__(settings, clock, decode_instance, encode)
         self._ring: RingDesc | None = None
         self._unconfirmed: set[str] = set()  # ids with no heartbeat since an outage
         self._grace_ns: dict[str, int] = {}  # end of the grace period, monotonic

@@ -1,4 +1,4 @@
-"""How many replicas must respond, and when their responses complete a read.
+"""Decide when the responses of replicas complete a read. Pure.
 
 A read is complete if the instances that have not responded cannot be the whole write
 quorum of any acknowledged entry. In a zone-aware ring, zones are counted instead of
@@ -16,12 +16,7 @@ from functools import reduce
 from loki_py.ring.claims import Claims, reaches
 from loki_py.ring.desc import InstanceDesc, InstanceState, Placement, RingDesc
 from loki_py.ring.holder_desc import Holder, Key, RepairMarker, Tenure
-
-
-def quorum_of(replica_count: int) -> int:
-    """Return the smallest majority."""
-    assert replica_count >= 1
-    return replica_count // 2 + 1
+from loki_py.ring.lookup import quorum_of
 
 
 def lost_domains_max(replication_factor: int) -> int:

@@ -10,7 +10,8 @@ from loki_py.model.problems import Kind, Problem, listed
 from loki_py.ring import repairs
 from loki_py.ring.desc import InstanceDesc, Placement
 from loki_py.ring.holder_desc import Keys, holders_in
-from loki_py.ring.replication import lost_domains_max, quorum_of
+from loki_py.ring.lookup import quorum_of
+from loki_py.ring.replication import lost_domains_max
 from loki_py.ring.reports import Misconfiguration
 
 UNKNOWN_RELEASE = "0.1.0"

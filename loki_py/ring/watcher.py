@@ -17,8 +17,7 @@ from loki_py.base.runtime.tasks import TaskService, backoff_s
 from loki_py.base.time_units import NS_PER_S
 from loki_py.errors import LokiError
 from loki_py.ring.desc import InstanceDesc, RingDesc
-from loki_py.ring.encoding import Stored, encode
-from loki_py.ring.key_mirror import KeyMirror
+from loki_py.ring.key_mirror import KeyMirror, Timestamped
 from loki_py.ring.kv.abc import (
     KvStore,
     KvUnavailable,
@@ -29,7 +28,7 @@ from loki_py.ring.lookup import ReplicaTable, TableCache
 from loki_py.ring.mirror import RingMirror
 from loki_py.ring.settings import RingSettings
 
-T = TypeVar("T", bound=Stored)
+T = TypeVar("T", bound=Timestamped)
 
 SETTLE_NS = 5 * NS_PER_S
 """How long a process that started during a store outage waits before it trusts the
@@ -146,7 +145,7 @@ class KeyWatcher(TaskService, Generic[T]):
     async def _correct(self) -> None:
         """Write back the keys that the store lost; the next full read retries."""
         for each in self._mirror.corrections():
-            value = encode(each.value) if each.value else None
+            value = self._mirror.encode(each.value) if each.value else None
             try:
                 await self._kv.write(
                     {each.key: value}, expected={each.key: each.revision}

@@ -27,9 +27,6 @@ from loki_py.storage.filesystem import UNFINISHED_FOLDER
 IN_THE_WAL = "loki-py"
 """The data directory, or the parent of the block files, inside the WAL's folder."""
 
-OBJECTS = "chunks"
-"""The name of the object store's folder in a backup."""
-
 LISTINGS_MAX = 50
 """How often the folder of one tenant is listed before the backup fails."""
 

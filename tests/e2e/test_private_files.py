@@ -7,7 +7,7 @@ import time
 import pytest
 from e2e.harness import Api, Server
 
-from loki_py.app.machine import keep_private
+from loki_py.app.permissions import keep_private
 from loki_py.config.loader import parse_config
 
 

@@ -16,9 +16,9 @@ from loki_py.errors import Unavailable
 from loki_py.ingester.own_claims import OwnClaims
 from loki_py.ring.claim_keys import ClaimKeys
 from loki_py.ring.desc import Placement
-from loki_py.ring.encoding import encode
 from loki_py.ring.holder_desc import Holder, Holding
-from loki_py.ring.key_mirror import HeaderMirror
+from loki_py.ring.holder_encoding import encode_key
+from loki_py.ring.holder_mirror import HeaderMirror
 from loki_py.ring.replication import ReadSet
 from loki_py.ring.settings import RingSettings
 from loki_py.ring.watcher import KeyWatcher
@@ -116,7 +116,9 @@ class ClaimWorld:
         """Write a holder key, as a new process of any release does."""
         self.clock.advance(1)
         holder = holder_of(replace(instance(name), started_ns=self.clock.now_ns()))
-        await self.kv.write({SETTINGS.of_holders.instance_key(name): encode(holder)})
+        await self.kv.write(
+            {SETTINGS.of_holders.instance_key(name): encode_key(holder)}
+        )
         self.holders[name] = holder
         return holder
 

@@ -10,7 +10,8 @@ from hypothesis import strategies as st
 
 from loki_py.errors import CorruptData, UnknownVersion
 from loki_py.ring.desc import InstanceDesc, InstanceState
-from loki_py.ring.encoding import decode_instance, decode_key, encode
+from loki_py.ring.encoding import decode_instance, encode
+from loki_py.ring.holder_encoding import decode_key, encode_key
 
 ONE = InstanceDesc(
     "ingester-0",
@@ -59,7 +60,7 @@ def test_ring_marker_example_in_the_docs_decodes_and_encodes_to_the_same_bytes()
     marker = decode_key(example)
 
     assert (marker.entry.identity, marker.repair.waiting) == ("C/b/D", ("a", "c"))
-    assert encode(marker) == example
+    assert encode_key(marker) == example
 
 
 def test_unknown_fields_are_ignored():

@@ -9,7 +9,8 @@ from loki_py.base.runtime.clock import ManualClock
 from loki_py.ring.desc import InstanceState
 from loki_py.ring.encoding import encode
 from loki_py.ring.holder_desc import Repair, RepairMarker
-from loki_py.ring.key_mirror import HolderMirror
+from loki_py.ring.holder_encoding import encode_key
+from loki_py.ring.holder_mirror import HolderMirror
 from loki_py.ring.kv.abc import KvChange, KvEntry, KvListing
 from loki_py.ring.mirror import RingMirror
 from loki_py.ring.settings import RingSettings
@@ -32,7 +33,8 @@ class Mirrored:
     def put(self, name, repair=None, **fields):
         desc = replace(instance(name), heartbeat_ns=self.clock.now_ns(), **fields)
         return self.put_bytes(
-            name, encode(RepairMarker(desc, None, repair) if repair else desc)
+            name,
+            encode_key(RepairMarker(desc, None, repair)) if repair else encode(desc),
         )
 
     def put_bytes(self, name, value):

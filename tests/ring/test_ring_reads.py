@@ -7,12 +7,12 @@ from fakes.rings import NS_PER_S, instance, ring_of
 
 from loki_py.ring.desc import InstanceState, Placement
 from loki_py.ring.holder_desc import Holder, Holding, Repair, RepairMarker
+from loki_py.ring.lookup import quorum_of
 from loki_py.ring.replication import (
     ReadOutcome,
     ReadSet,
     ReadTracker,
     lost_domains_max,
-    quorum_of,
     read_set,
 )
 

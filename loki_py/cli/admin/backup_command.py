@@ -36,7 +36,7 @@ def backup(
 ) -> None:
     """Copy a store, also while it runs, to a directory that a store can start on."""
     from loki_py.app.backups import back_up_store  # noqa: PLC0415  # quick start
-    from loki_py.app.machine import create_privately  # noqa: PLC0415
+    from loki_py.app.permissions import create_privately  # noqa: PLC0415
 
     next_s = time.monotonic() + PROGRESS_S
 

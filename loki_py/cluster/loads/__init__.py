@@ -1,4 +1,4 @@
 """Add up each tenant's load over all members, for global rates and shards.
 
-Reading order: `meter`, `board`, `balance`, `state`, `exchange`.
+Reading order: `board`, `balance`, `state`, `exchange`.
 """

@@ -11,7 +11,7 @@ from loki_py.config.units import print_duration
 from loki_py.model.problems import KINDS, Kind, Problem, in_order, listed
 from loki_py.model.process_status import CompactorStatus, DiskUsage, ProcessStatus
 from loki_py.ring.affected import Affected
-from loki_py.ring.replication import quorum_of
+from loki_py.ring.lookup import quorum_of
 from loki_py.ring.status import UNKNOWN_RELEASE, ClusterStatus
 
 
