@@ -138,7 +138,12 @@ def modules():
     return dict(read_modules())
 
 
+@cache
 def imports_of(tree):
+    return [*_imports_in(tree)]
+
+
+def _imports_in(tree):
     for node in ast.walk(tree):
         if isinstance(node, ast.Import):
             yield from (alias.name for alias in node.names)
@@ -236,6 +241,14 @@ def test_files_of_tests_have_distinct_names():
     names = Counter(path.name for path in Path(__file__).parent.rglob("test_*.py"))
 
     assert [name for name, count in names.items() if count > 1] == []
+
+
+def test_no_test_file_is_imported():
+    """What tests share is in `fakes/`."""
+    importing = re.compile(r"(?m)^ *(from|import) (\w+\.)*test_")
+    paths = Path(__file__).parent.rglob("*.py")
+
+    assert [path.name for path in paths if importing.search(path.read_text())] == []
 
 
 def test_every_module_has_a_docstring():

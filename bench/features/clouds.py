@@ -17,10 +17,11 @@ import time
 from collections import Counter
 from pathlib import Path
 
-from e2e.harness import Api, until
+from e2e.harness import Api
 from fakes.azurite_server import AzuriteServer
 from fakes.gcs_server import GcsServer
 from fakes.minio_server import MinioServer
+from fakes.waiting import until
 
 from bench.support.client import report
 from bench.support.server import Server

@@ -10,9 +10,9 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parents[2] / "tests" / "wire"))
 
-import push_bodies
 import pyarrow as pa
 from prometheus_client import CollectorRegistry
+from wire import push_bodies
 
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.cluster.protocols import PushResult

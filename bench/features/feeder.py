@@ -20,13 +20,14 @@ from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPException
 from pathlib import Path
 
-from e2e.harness import Api, until
+from e2e.harness import Api
 from fakes.feeders import (
     WEBHOOK,
     NotifyingMinio,
     event_of,
     feeder_settings,
 )
+from fakes.waiting import until
 
 from bench.support.server import Server, cpu_s_of, memory_of
 

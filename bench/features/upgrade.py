@@ -16,9 +16,10 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
-from e2e_cluster.harness import Cluster, Node, until
+from e2e_cluster.harness import Cluster, Node
 from fakes.memcached_server import MemcachedServer
 from fakes.minio_server import MinioServer
+from fakes.waiting import until
 
 from bench.workloads.real_logs import ALL, records_of
 

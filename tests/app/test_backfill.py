@@ -5,8 +5,8 @@ import time
 
 import pytest
 from fakes.entry_batches import batch_of
+from fakes.rigs.compacting_process import API, HOUR, Store
 from prometheus_client import CollectorRegistry
-from test_permanent_deletion import API, HOUR, Store
 
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.cluster.protocols import PushResult

@@ -1,8 +1,7 @@
 """The ring of compactors: each tenant has one owner."""
 
-import asyncio
-
 from fakes.memory_kv import MemoryKv
+from fakes.waiting import eventually
 
 from loki_py.app.membership import CompactorRing
 from loki_py.base.runtime.clock import SystemClock
@@ -10,14 +9,6 @@ from loki_py.config.schema import Config
 from loki_py.ring.heartbeats import Heartbeats
 from loki_py.ring.identity import OwnIdentity
 from loki_py.ring.settings import OwnInstance, RingSettings
-
-
-async def until(condition):
-    for _ in range(3_000):
-        if condition():
-            return
-        await asyncio.sleep(0.01)
-    raise TimeoutError
 
 
 async def test_every_tenant_belongs_to_one_compactor():
@@ -46,12 +37,12 @@ async def test_every_tenant_belongs_to_one_compactor():
             [ring.own_id for ring in rings if ring.owns(tenant)] for tenant in tenants
         ]
 
-    await until(lambda: len(rings[0].watcher.writable()) == 2)
-    await until(lambda: len(rings[1].watcher.writable()) == 2)
+    await eventually(lambda: len(rings[0].watcher.writable()) == 2)
+    await eventually(lambda: len(rings[1].watcher.writable()) == 2)
     assert {len(each) for each in owners()} == {1}
     assert {each[0] for each in owners()} == {"c-0", "c-1"}
 
     await rings.pop().stop()
-    await until(lambda: len(rings[0].watcher.writable()) == 1)
+    await eventually(lambda: len(rings[0].watcher.writable()) == 1)
     assert owners() == [["c-0"]] * len(tenants)
     await rings[0].stop()

@@ -5,6 +5,7 @@ import time
 
 import pytest
 from fakes.identity_provider import DISCOVERY, IdentityProvider, bearer, running_store
+from fakes.waiting import eventually
 
 from loki_py.api.auth import discovery
 
@@ -38,12 +39,6 @@ async def push(store, token):
         "/loki/api/v1/push", json={"streams": streams}, headers=bearer(token)
     )
     return response.status_code
-
-
-async def until(condition):
-    async with asyncio.timeout(10):
-        while not await condition():  # noqa: ASYNC110
-            await asyncio.sleep(0.01)
 
 
 async def problem_of(store):
@@ -98,7 +93,7 @@ async def test_removed_key_ends_a_verified_token_without_any_request(
         async def is_refused():
             return await push(store, old) == 401
 
-        await until(is_refused)
+        await eventually(is_refused)
 
 
 async def test_many_unknown_keys_share_their_fetches(tmp_path, provider):
@@ -146,7 +141,7 @@ async def test_failing_provider_leaves_old_keys_valid_and_new_ones_retryable(
         async def is_accepted():
             return await push(store, provider.token()) == 204
 
-        await until(is_accepted)
+        await eventually(is_accepted)
         assert await problem_of(store) == ""
 
 

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import httpx
 import pytest
-from app.test_refusals_and_status import API, SECURED, running
+from fakes.rigs.running_process import API, SECURED, running
 from structlog.testing import capture_logs
 
 from loki_py.api.auth.gates import PolicyUse, policy_use_of

@@ -1,60 +1,18 @@
 """A whole process lists what it refuses, and reports what is wrong with it."""
 
 import asyncio
-import contextlib
-import json
 import shutil
 import time
-from hashlib import sha256
 
-import httpx
 import pytest
+from fakes.rigs.running_process import API, SECURED, running
 from structlog.testing import capture_logs
 
 from loki_py.app import probes
-from loki_py.app.wiring import wire
-from loki_py.base.runtime.logs import LogLevel
-from loki_py.config.loader import parse_config
 from loki_py.distributor.remedies import REMEDIES
 from loki_py.ingester.blockstore import BLOCKS_SUFFIX
 
-API = "/loki/api/v1"
 LINE = "a confidential line"
-TOKENS = {
-    "a-agent": (["a"], ["write"]),
-    "a-reader": (["a"], ["read"]),
-    "b-reader": (["b"], ["read"]),
-    "operator": (["*"], ["read", "admin"]),
-}
-SECURED = (
-    "auth_enabled=true",
-    "security.enabled=true",
-    "security.tokens="
-    + json.dumps(
-        [
-            {
-                "name": n,
-                "sha256": sha256(n.encode()).hexdigest(),
-                "tenants": t,
-                "scopes": s,
-            }
-            for n, (t, s) in TOKENS.items()
-        ]
-    ),
-)
-
-
-@contextlib.asynccontextmanager
-async def running(folder, *assignments):
-    given = [f"common.path_prefix={folder}", "otlp.grpc_listen_port=0"]
-    given += ["server.grpc_listen_port=0", *assignments]
-    wired = wire(parse_config("", assignments=given), LogLevel())
-    transport = httpx.ASGITransport(wired.app, client=("192.0.2.7", 1))
-    await wired.lifecycle.start()
-    try:
-        yield httpx.AsyncClient(transport=transport, base_url="http://localhost")
-    finally:
-        await wired.lifecycle.stop()
 
 
 def body_of(labels=None, *, ahead_s=(0,), line=LINE, metadata=None):

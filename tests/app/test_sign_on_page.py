@@ -9,12 +9,12 @@ from pathlib import Path
 import httpx
 import pytest
 import yaml
-from e2e.harness import until
 from fakes.certificates import Authority
 from fakes.etcd_server import EtcdServer
 from fakes.identity_provider import IdentityProvider, bearer, running_store
 from fakes.oidc_provider import CLIENT_ID, CLIENT_SECRET, OidcProvider
 from fakes.required import require
+from fakes.waiting import until
 
 from launcher.ports import free_port
 from launcher.programs import start_listening

@@ -1,11 +1,11 @@
 """`inspect` reports the contents and the damage of packs and block files."""
 
 import pyarrow as pa
-from chunks.block.test_block_files import SMALL as BLOCKS
-from chunks.block.test_block_files import encoded
-from chunks.pack.test_packs import SMALL as PACK
-from chunks.pack.test_packs import SMALL_SUMMARY
 from fakes.entry_batches import batch_of
+from fakes.rigs.block_files import SMALL as BLOCKS
+from fakes.rigs.block_files import encoded
+from fakes.rigs.pack_files import SMALL as PACK
+from fakes.rigs.pack_files import SMALL_SUMMARY
 
 from loki_py.chunks.inspect import NOT_CHECKED, OK, block_file_rows, pack_rows
 

@@ -4,15 +4,12 @@ import json
 from urllib.parse import quote
 
 import pytest
+from fakes.rigs.responses import data
 
 from loki_py.cli.terminal import HINTS
 from loki_py.client.connection import RequestFailed
 
 T = 1_767_225_600_000_000_000
-
-
-def data(kind, result):
-    return {"status": "success", "data": {"resultType": kind, "result": result}}
 
 
 STREAMS = data(

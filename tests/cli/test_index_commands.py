@@ -3,7 +3,7 @@
 import io
 
 import pytest
-from test_client_commands import data
+from fakes.rigs.responses import data
 
 from loki_py.base.encoding.sizes import decimal_size_text
 

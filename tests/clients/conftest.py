@@ -8,8 +8,9 @@ import time
 from pathlib import Path
 
 import pytest
-from e2e.harness import Api, until
+from e2e.harness import Api
 from fakes.required import require
+from fakes.waiting import until
 
 from bench.support.server import Server
 from launcher.ports import free_port

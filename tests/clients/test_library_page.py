@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from e2e.harness import until
+from fakes.waiting import until
 
 PAGE = (Path(__file__).parents[2] / "docs/send/logging-libraries.md").read_text()
 PROGRAMS = re.findall(r"(?s)## ([\w-]+)\n\n```(python|js)\n(.*?)```", PAGE)

@@ -8,7 +8,7 @@ import time
 
 import pytest
 from clients.conftest import MESSAGES
-from e2e.harness import until
+from fakes.waiting import until
 
 from loki_py.client import Client, Entry, LokiHandler
 from loki_py.client.delivery import Bounds

@@ -9,9 +9,10 @@ from pathlib import Path
 
 import pytest
 from clients.conftest import MESSAGES
-from e2e.harness import Api, until
+from e2e.harness import Api
 from fakes.certificates import Authority
 from fakes.required import require
+from fakes.waiting import until
 
 from bench.support.server import Server
 from launcher.ports import free_port

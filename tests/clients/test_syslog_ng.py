@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 from clients.conftest import MESSAGES
-from e2e.harness import until
 from fakes.required import require
+from fakes.waiting import until
 
 from launcher.ports import free_port
 

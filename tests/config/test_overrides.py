@@ -1,12 +1,12 @@
 """Overrides are reloaded from files at run time, and kept if a file is invalid."""
 
-import asyncio
 import gzip
 import time
 from pathlib import Path
 
 import pytest
 from fakes.slow_writer import SlowWriter
+from fakes.waiting import eventually
 from prometheus_client import CollectorRegistry
 from structlog.testing import capture_logs
 
@@ -115,9 +115,9 @@ async def test_changed_file_takes_effect_after_the_reload_period(path):
     overrides, succeeded = overrides_of(path)
     await overrides.start()
     path.write_text("overrides: {t1: {nope: 1}}")
-    await until(lambda: succeeded() == 0)
+    await eventually(lambda: succeeded() == 0)
     path.write_text("overrides: {t1: {max_query_series: 8}}")
-    await until(lambda: succeeded() == 1)
+    await eventually(lambda: succeeded() == 1)
     await overrides.stop()
 
     assert overrides.limits_of("t1").query_series_max == 8
@@ -143,19 +143,13 @@ async def test_unexpected_error_is_logged_and_reloading_continues():
     await overrides.start()
     with capture_logs() as events:
         file.failure = OverflowError("topsecret")
-        await until(lambda: succeeded() == 0)
+        await eventually(lambda: succeeded() == 0)
         file.failure = None
-        await until(lambda: succeeded() == 1)
+        await eventually(lambda: succeeded() == 1)
     await overrides.stop()
 
     assert events[0]["error"].startswith("OverflowError at ")
     assert "topsecret" not in str(events)
-
-
-async def until(condition):
-    async with asyncio.timeout(30):
-        while not condition():  # noqa: ASYNC110  # there is no event to wait for
-            await asyncio.sleep(0.001)
 
 
 async def test_unusable_limits_are_refused_at_startup_and_on_reload(path):

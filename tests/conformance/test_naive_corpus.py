@@ -5,8 +5,8 @@ import corpus
 import pytest
 from naive.evaluate import QueryCase, QueryFailed, naive_result
 from naive.rows import Entry
+from query_cases import CASES
 from replay import same
-from test_corpus_cases import CASES
 
 from loki_py.logql import ast
 from loki_py.logql.parser import parse

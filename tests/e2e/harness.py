@@ -10,8 +10,10 @@ import threading
 import time
 import urllib.parse
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
+
+from fakes.waiting import until
 
 from bench.support.server import Server
 
@@ -20,7 +22,6 @@ __all__ = ["Api", "Ledger", "Response", "Server", "Writers", "until"]
 PUSH = "/loki/api/v1/push"
 NS_PER_S = 1_000_000_000
 RESPONSE_S_MAX = 240
-WAIT_S_MAX = 120
 """Only a failing test waits this long, so the limits can suit the slowest machine."""
 
 LINES_MAX = 5_000_000
@@ -138,17 +139,6 @@ def push_body(streams):
             for labels, pairs in streams
         ]
     }
-
-
-def until(fact: Callable[[], object], *, seconds: float = WAIT_S_MAX):
-    """Poll `fact` and return its first truthy result; fail after `seconds`."""
-    deadline = time.monotonic() + seconds
-    while True:
-        found = fact()
-        if found:
-            return found
-        assert time.monotonic() < deadline, f"not so after {seconds} s: {fact}"
-        time.sleep(0.02)
 
 
 @dataclass

@@ -13,7 +13,8 @@ import sys
 import tarfile
 from pathlib import Path
 
-from harness import Api, Server, until
+from fakes.waiting import until
+from harness import Api, Server
 
 ARCHIVES = Path(__file__).parent.parent / "stored"
 NS_PER_S = 1_000_000_000

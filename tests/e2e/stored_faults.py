@@ -18,7 +18,8 @@ from collections import Counter
 from pathlib import Path
 
 from fakes.moved_clock import MovedClock
-from harness import Api, Server, until
+from fakes.waiting import until
+from harness import Api, Server
 from stored import ARCHIVES, NS_PER_S
 from stored_formats import DAY_NS, HOUR_NS, START_NS, compact, line_of, send
 

@@ -26,7 +26,8 @@ from fakes.http_receiver import HttpReceiver
 from fakes.instrumented import running_first
 from fakes.moved_clock import MovedClock
 from fakes.s3_servers import ACCESS_KEY, SECRET_KEY, RcloneServer
-from harness import Api, Server, until
+from fakes.waiting import until
+from harness import Api, Server
 from stored import ARCHIVES, NS_PER_S
 
 from launcher.ports import free_port

@@ -6,8 +6,9 @@ Every process is killed and restarted once.
 import time
 
 import pytest
-from e2e.harness import Api, Server, until
+from e2e.harness import Api, Server
 from fakes.prometheus_servers import Alertmanager, Prometheus
+from fakes.waiting import until
 
 from loki_py.ruler.groups import Rule, RuleGroup
 from loki_py.ruler.store import RuleStore

@@ -8,8 +8,9 @@ import sys
 import time
 
 import pytest
-from harness import Api, Ledger, Server, Writers, until
-from test_kill import BUSY, everything
+from fakes.rigs.busy_server import BUSY, everything
+from fakes.waiting import until
+from harness import Api, Ledger, Server, Writers
 
 from loki_py.app.backups import back_up_store
 from loki_py.app.volumes import folders_of

@@ -10,10 +10,11 @@ import time
 from pathlib import Path
 
 import pytest
-from e2e.harness import Api, until
+from e2e.harness import Api
 from fakes.azurite_server import AzuriteServer
 from fakes.gcs_server import GcsServer
 from fakes.loki_buckets import expected, unpacked
+from fakes.waiting import until
 
 from bench.support.server import Server
 from loki_py.config.loader import parse_config

@@ -8,7 +8,8 @@ import time
 from pathlib import Path
 
 import pytest
-from harness import Api, Server, until
+from fakes.waiting import until
+from harness import Api, Server
 
 from loki_py.client import Client
 

@@ -10,8 +10,9 @@ from hashlib import sha256
 import jwt
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
-from e2e.harness import NS_PER_S, PUSH, Server, push_body, until
+from e2e.harness import NS_PER_S, PUSH, Server, push_body
 from fakes.moved_clock import MovedClock
+from fakes.waiting import until
 from websockets.exceptions import ConnectionClosed, InvalidStatus
 from websockets.sync.client import connect
 

@@ -7,7 +7,8 @@ broken disk would. A failing fsync is injected in tests/ingester/wal.
 import resource
 import time
 
-from harness import Api, Ledger, Server, Writers, until
+from fakes.waiting import until
+from harness import Api, Ledger, Server, Writers
 
 SELECT = '{test="writers"}'
 FILE_BYTES_MAX = 200_000

@@ -4,7 +4,8 @@ import contextlib
 import time
 
 import pytest
-from harness import Api, Server, until
+from fakes.waiting import until
+from harness import Api, Server
 
 FAIL_ONCE = """
 import importlib

@@ -5,7 +5,8 @@ import subprocess
 import time
 
 import pytest
-from harness import Api, Ledger, Server, Writers, until
+from fakes.waiting import until
+from harness import Api, Ledger, Server, Writers
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounts a tmpfs, needs root")
 

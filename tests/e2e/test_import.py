@@ -9,7 +9,8 @@ import urllib.parse
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from harness import Api, Server, until
+from fakes.waiting import until
+from harness import Api, Server
 
 LINES = 60_000
 START_S = 1_600_000_000

@@ -8,7 +8,8 @@ import time
 
 import polars as pl
 import pytest
-from harness import NS_PER_S, PUSH, Api, Server, until
+from fakes.waiting import until
+from harness import NS_PER_S, PUSH, Api, Server
 
 from bench.workloads.bodies import bodies_of
 from bench.workloads.incidents import KINDS, rank_of, scenario_of

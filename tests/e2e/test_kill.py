@@ -5,27 +5,16 @@ import socket
 import time
 
 import pytest
-from harness import Api, Ledger, Server, Writers, until
+from fakes.rigs.busy_server import BUSY, everything
+from fakes.waiting import until
+from harness import Ledger, Server, Writers
 
-SELECT = '{test="writers"}'
 ROUNDS = 6
 ROUNDS_NIGHTLY = 100
 ACKED_MIN = 5_000
 """The number of lines that must be acknowledged before each interrupted flush."""
 
-# Small limits, so that seals, merges, flushes and file deletions happen between kills.
-BUSY = {
-    "ingester.hot_tier_size": "2MB",
-    "ingester.head_size": "256KB",
-    "ingester.pack_target_size": "1MB",
-    "ingester.flush_check_period": "200ms",
-}
 WORKERS = BUSY | {"server.workers": "2"}
-
-
-def everything(server, start_ns):
-    with Api(server.port) as api:
-        return api.lines(SELECT, start_ns=start_ns, end_ns=time.time_ns() + 1)
 
 
 def kill_rounds(settings, rounds, *, seed):

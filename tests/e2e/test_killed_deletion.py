@@ -4,7 +4,8 @@ import http.client
 import threading
 import time
 
-from harness import Api, Server, until
+from fakes.waiting import until
+from harness import Api, Server
 
 NS_PER_S = 1_000_000_000
 SETTINGS = {

@@ -12,8 +12,9 @@ import urllib.parse
 from pathlib import Path
 
 import pytest
-from e2e.harness import Api, Server, until
+from e2e.harness import Api, Server
 from fakes.instrumented import CallCounter, running_first
+from fakes.waiting import until
 from websockets.exceptions import ConnectionClosed, InvalidStatus
 from websockets.sync.client import connect
 

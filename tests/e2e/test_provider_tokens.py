@@ -8,8 +8,8 @@ from urllib.parse import urlencode
 import grpc
 import httpx
 import pytest
-from e2e.harness import until
 from fakes.identity_provider import IdentityProvider, bearer
+from fakes.waiting import until
 from opentelemetry.proto.collector.logs.v1 import (
     logs_service_pb2,
     logs_service_pb2_grpc,

@@ -4,7 +4,8 @@ import signal
 import time
 
 import pytest
-from harness import NS_PER_S, Api, Server, until
+from fakes.waiting import until
+from harness import NS_PER_S, Api, Server
 from prometheus_client.parser import text_string_to_metric_families
 
 SETTINGS = {

@@ -9,7 +9,8 @@ from contextlib import contextmanager
 from urllib.parse import urlencode
 
 import pytest
-from e2e.harness import Api, Server, until
+from e2e.harness import Api, Server
+from fakes.waiting import until
 from websockets.sync.client import connect
 
 from bench.support.server import settled_cpu_s_of, workers_of

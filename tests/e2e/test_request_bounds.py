@@ -6,7 +6,8 @@ import socket
 import time
 
 import pytest
-from harness import PUSH, Api, Server, until
+from fakes.waiting import until
+from harness import PUSH, Api, Server
 
 HOST = b"Host: localhost\r\n"
 TENANT = b"X-Scope-OrgID: t\r\n"

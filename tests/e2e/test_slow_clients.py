@@ -9,7 +9,8 @@ from urllib.parse import urlencode
 
 import pytest
 from fakes.instrumented import CallCounter, running_first
-from harness import Api, Server, until
+from fakes.waiting import until
+from harness import Api, Server
 from websockets.exceptions import ConnectionClosed, InvalidMessage
 from websockets.sync.client import connect
 

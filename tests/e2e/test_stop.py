@@ -6,7 +6,8 @@ import sys
 import time
 
 import pytest
-from harness import Api, Ledger, Server, Writers, until
+from fakes.waiting import until
+from harness import Api, Ledger, Server, Writers
 
 SELECT = '{test="writers"}'
 ACKED_MIN = 1_000

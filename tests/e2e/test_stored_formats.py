@@ -10,7 +10,8 @@ import pytest
 from fakes.archives import extract
 from fakes.http_receiver import HttpReceiver
 from fakes.moved_clock import MovedClock
-from harness import Api, Server, until
+from fakes.waiting import until
+from harness import Api, Server
 from stored import ARCHIVES, NS_PER_S
 from stored_formats import (
     HOUR_NS,

@@ -16,10 +16,11 @@ from pathlib import Path
 
 import httpx
 import pytest
-from e2e.harness import NS_PER_S, PUSH, Api, Ledger, Server, Writers, push_body, until
+from e2e.harness import NS_PER_S, PUSH, Api, Ledger, Server, Writers, push_body
 from fakes.certificates import Authority
 from fakes.identity_provider import IdentityProvider, bearer
 from fakes.instrumented import running_first
+from fakes.waiting import until
 from websockets.exceptions import InvalidStatus
 from websockets.sync.client import connect
 

@@ -10,7 +10,8 @@ from fakes.feeders import WEBHOOK, event_of, feeder_settings
 from fakes.gateway import WITHOUT_ROUTE, Gateway, cut_listing, lost_write
 from fakes.instrumented import running_first
 from fakes.minio_server import MinioServer
-from harness import Api, Server, until
+from fakes.waiting import until
+from harness import Api, Server
 
 from launcher.member import PROGRAM
 

@@ -18,8 +18,9 @@ from pathlib import Path
 from typing import Self
 from urllib.parse import urlencode
 
-from e2e.harness import Api, until
+from e2e.harness import Api
 from fakes.etcd_server import EtcdServer
+from fakes.waiting import until
 
 from bench.support.server import Server
 from launcher.ports import free_port

@@ -7,7 +7,8 @@ import threading
 import time
 from collections import Counter
 
-from e2e_cluster.harness import NS_PER_S, until
+from e2e_cluster.harness import NS_PER_S
+from fakes.waiting import until
 
 STREAMS = 30
 PUSH_PAUSE_S = 0.2

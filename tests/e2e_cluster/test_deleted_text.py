@@ -4,7 +4,8 @@ import json
 import time
 
 import pytest
-from e2e_cluster.harness import NS_PER_S, Cluster, Load, check_found, until
+from e2e_cluster.harness import NS_PER_S, Cluster, Load, check_found
+from fakes.waiting import until
 
 SECRET = "4111111111111111"
 SETTINGS = {

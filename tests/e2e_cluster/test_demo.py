@@ -7,8 +7,9 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from e2e.harness import Api, until
+from e2e.harness import Api
 from fakes.required import require
+from fakes.waiting import until
 
 from launcher.demo import DemoFailed, check_lines
 

@@ -11,13 +11,14 @@ import shutil
 import time
 
 import pytest
-from e2e_cluster.harness import QUICK, Cluster, Node, until
+from e2e_cluster.harness import QUICK, Cluster, Node
 from e2e_cluster.numbered import Numbered
 from fakes.etcd_server import EtcdCluster
 from fakes.kubernetes_api import KubernetesApi
 from fakes.memcached_server import MemcachedServer
 from fakes.minio_server import MinioServer
 from fakes.releases import RELEASED, prefix_of
+from fakes.waiting import until
 from fakes.wires import Wire
 from websockets.sync.client import connect
 

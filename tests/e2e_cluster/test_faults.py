@@ -3,15 +3,9 @@
 import time
 
 import pytest
-from e2e_cluster.harness import (
-    Cluster,
-    Load,
-    check_found,
-    check_ring,
-    print_statistics,
-    until,
-)
+from e2e_cluster.harness import Cluster, Load, check_found, check_ring, print_statistics
 from fakes.grpc_pushes import push_over_grpc
+from fakes.waiting import until
 
 NAMES = ("ingester-0", "ingester-1", "ingester-2")
 PATIENT = {

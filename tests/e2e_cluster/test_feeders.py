@@ -5,9 +5,9 @@ import hashlib
 import json
 
 import pytest
-from e2e.harness import until
 from e2e_cluster.harness import Cluster
 from fakes.feeders import WEBHOOK, NotifyingMinio, feeder_settings
+from fakes.waiting import until
 
 from launcher.ports import free_port
 

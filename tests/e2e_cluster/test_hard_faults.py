@@ -16,11 +16,11 @@ from e2e_cluster.harness import (
     check_found,
     check_ring,
     print_statistics,
-    until,
 )
 from fakes.fault_proxy import FaultProxy
 from fakes.s3_servers import RcloneServer
 from fakes.skewed_clock import NoCompiler, prefix_of
+from fakes.waiting import until
 
 from loki_py.storage.s3 import new_client
 

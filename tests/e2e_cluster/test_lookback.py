@@ -3,8 +3,8 @@
 import time
 
 import pytest
-from e2e.harness import until
 from e2e_cluster.harness import Cluster
+from fakes.waiting import until
 
 MINUTE_NS = 60 * 10**9
 QUERIES = (

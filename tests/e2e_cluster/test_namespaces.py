@@ -10,9 +10,9 @@ from e2e_cluster.harness import (
     check_found,
     check_ring,
     print_statistics,
-    until,
 )
 from fakes.namespaces import Namespaces, NotPossible
+from fakes.waiting import until
 from fakes.wires import Wire
 
 pytestmark = pytest.mark.nightly

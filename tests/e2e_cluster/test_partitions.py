@@ -8,8 +8,8 @@ from e2e_cluster.harness import (
     check_ring,
     percentile,
     print_statistics,
-    until,
 )
+from fakes.waiting import until
 from fakes.wires import Wire
 
 from launcher.ports import free_port

@@ -15,9 +15,9 @@ from e2e_cluster.harness import (
     check_found,
     check_ring,
     print_statistics,
-    until,
 )
 from fakes.grpc_pushes import push_over_grpc
+from fakes.waiting import until
 from websockets.sync.client import connect
 
 NAMES = ("ingester-0", "ingester-1", "ingester-2")

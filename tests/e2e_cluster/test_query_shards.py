@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 from e2e.harness import push_body
-from e2e_cluster.harness import NS_PER_S, Cluster, until
+from e2e_cluster.harness import NS_PER_S, Cluster
+from fakes.waiting import until
 
 LINES = 3_000
 TENANTS = [f"t{number}" for number in range(12)]

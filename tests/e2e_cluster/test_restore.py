@@ -4,7 +4,8 @@ import shutil
 import time
 from pathlib import Path
 
-from e2e_cluster.harness import Cluster, until
+from e2e_cluster.harness import Cluster
+from fakes.waiting import until
 
 MANUAL = Path(__file__).parents[2] / "docs/operate/backup.md"
 

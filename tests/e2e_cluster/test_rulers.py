@@ -3,8 +3,9 @@
 import json
 
 import pytest
-from e2e_cluster.harness import Cluster, until
+from e2e_cluster.harness import Cluster
 from fakes.http_receiver import HttpReceiver
+from fakes.waiting import until
 
 GROUPS = [f"group{number}" for number in range(12)]
 RULE = "{alert: %s, expr: vector(1), for: 2s}"

@@ -14,11 +14,11 @@ from pathlib import Path
 import httpx
 import pytest
 import yaml
-from e2e.harness import until
 from fakes.certificates import Authority
 from fakes.minio_server import MinioServer
 from fakes.nginx_server import running_nginx
 from fakes.required import require
+from fakes.waiting import until
 from websockets.sync.client import connect
 
 from launcher.member import PROGRAM

@@ -9,11 +9,12 @@ import threading
 import time
 
 import pytest
-from e2e.harness import Api, until
+from e2e.harness import Api
 from e2e_cluster.harness import Cluster
 from fakes.etcd_server import EtcdCluster
 from fakes.required import require
 from fakes.skewed_clock import prefix_of
+from fakes.waiting import until
 
 from launcher.cluster import BUCKET, LocalCluster
 from launcher.member import PROGRAM

@@ -4,8 +4,9 @@ import json
 import time
 
 import pytest
-from e2e.harness import Api, until
+from e2e.harness import Api
 from e2e_cluster.harness import NS_PER_S, Cluster
+from fakes.waiting import until
 
 TENANTS = [f"shop-{n}" for n in range(30)]
 SELECTOR = '{app="shop"}'

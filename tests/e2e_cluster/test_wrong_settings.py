@@ -2,7 +2,8 @@
 
 import json
 
-from e2e_cluster.harness import Cluster, until
+from e2e_cluster.harness import Cluster
+from fakes.waiting import until
 
 DIRECTORY = "common.storage.filesystem.chunks_directory"
 READS = (

@@ -1,7 +1,7 @@
 """The chart deploys feeders if the configuration has feeder sources."""
 
 from chart_cases import chosen, named
-from test_chart_program import components, started
+from chart_processes import components, started
 
 
 def test_feeders_are_deployed_only_if_sources_are_set_and_get_own_credentials():

@@ -4,7 +4,6 @@ import contextlib
 import json
 import ssl
 import subprocess
-import time
 
 import httpx
 import pytest
@@ -12,6 +11,7 @@ from chart_cases import CLUSTER, SCALABLE, VALUE_SETS, ZONES, each_set, of_kind
 from fakes.certificates import Authority
 from fakes.etcd_server import EtcdServer
 from fakes.required import require
+from fakes.waiting import until
 from helm_program import FOLDER, HelmFailed, helm, merged
 
 from launcher.ports import free_port
@@ -66,13 +66,6 @@ class Kubernetes:
         params = {"labelSelector": f"app.kubernetes.io/instance={release}"}
         items = self.api.get(PODS, params=params).json()["items"]
         return {item["metadata"]["uid"]: item["metadata"] for item in items}
-
-
-def until(condition, what):
-    deadline_s = time.monotonic() + WAIT_S_MAX
-    while not condition():
-        assert time.monotonic() < deadline_s, what
-        time.sleep(0.5)
 
 
 @pytest.fixture(scope="module")

@@ -1,18 +1,16 @@
 """The chunk table selects the same chunks as a linear scan of the index rows."""
 
-import polars as pl
 from fakes.entry_batches import label_sets
+from fakes.rigs.index_rows import A, B, pack_of
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from loki_py.index import chunk_table
 from loki_py.index.chunk_table import ChunkTable
-from loki_py.index.files import PackEntry, decode_index_file, encode_index_file
-from loki_py.model.chunk_refs import CHUNK_COLUMNS
+from loki_py.index.files import decode_index_file, encode_index_file
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType, selects
 
-A, B = LabelSet.of({"app": "a"}), LabelSet.of({"app": "b", "env": "prod"})
 ALL_TIME = {"start_ns": -(2**63), "end_ns": 2**63 - 1}
 APP_A = Matcher("app", MatchType.EQUAL, "a")
 
@@ -30,27 +28,6 @@ chunk_rows = st.lists(
     ),
     max_size=8,
 )
-
-
-def pack_of(key, rows):
-    """Return a pack with a ten-row chunk for each (labels, from, through) tuple."""
-    count = len(rows)
-    chunks = pl.DataFrame(
-        {
-            "fingerprint": [labels.fingerprint for labels, _, _ in rows],
-            "labels": [labels.text for labels, _, _ in rows],
-            "from": [low for _, low, _ in rows],
-            "through": [high for _, _, high in rows],
-            "entries": [10] * count,
-            "bytes": [100] * count,
-            "row_group_first": [0] * count,
-            "row_groups": [1] * count,
-            "row_first": [10 * i for i in range(count)],
-            "rows": [10] * count,
-        },
-        schema=CHUNK_COLUMNS,
-    )
-    return PackEntry(key, 1000, 100, "ab" * 32, chunks)
 
 
 def file_of(packs):

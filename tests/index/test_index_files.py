@@ -5,7 +5,7 @@ import io
 import polars as pl
 import pytest
 from fakes.attack import assert_cuts_are_noticed, assert_flips_are_noticed
-from test_chunk_table import A, B, pack_of
+from fakes.rigs.index_rows import A, B, pack_of
 
 from loki_py.errors import BadMagic, CorruptData, UnknownVersion
 from loki_py.index import files

@@ -1,7 +1,7 @@
 """`inspect` reports the contents of an index file."""
 
 import pyarrow as pa
-from test_chunk_table import A, B, pack_of
+from fakes.rigs.index_rows import A, B, pack_of
 
 from loki_py.index.files import encode_index_file
 from loki_py.index.inspect import index_rows

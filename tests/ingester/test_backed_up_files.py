@@ -4,7 +4,7 @@ import os
 
 import pytest
 from fakes.ingester_rig import IngesterRig
-from test_restored_files import crashed_after, stopped_after, stored_lines
+from fakes.rigs.restarts import crashed_after, stopped_after, stored_lines
 
 from loki_py.app.backups import back_up_store
 from loki_py.config.loader import parse_config

@@ -8,7 +8,7 @@ import pytest
 from fakes.ingester_rig import IngesterRig
 from fakes.ingesters import group_of
 from fakes.memory_store import MemoryStore
-from test_ingester_service import THREE
+from fakes.rigs.ingester_rows import THREE
 
 from loki_py.chunks.pack.writer import PackWriter
 from loki_py.errors import Unavailable

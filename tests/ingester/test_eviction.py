@@ -8,9 +8,8 @@ from pathlib import Path
 import pytest
 from fakes.ingester_rig import SECOND, IngesterRig
 from fakes.ingesters import group_of
-from test_failing_flushes import AwayStore
-from test_hot_files import entries_flushed
-from test_ingester_service import THREE, expected, rows_of
+from fakes.rigs.away_store import AwayStore
+from fakes.rigs.ingester_rows import THREE, entries_flushed, expected, rows_of
 
 from loki_py.base.encoding.checksum import crc32c
 from loki_py.base.runtime.tasks import end_task

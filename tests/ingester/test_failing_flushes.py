@@ -9,8 +9,8 @@ import pyarrow.parquet as pq
 import pytest
 from fakes.ingester_rig import A, IngesterRig
 from fakes.ingesters import group_of
-from fakes.memory_store import MemoryStore
-from test_ingester_service import ALL, THREE, expected, rows_of
+from fakes.rigs.away_store import AwayStore
+from fakes.rigs.ingester_rows import ALL, THREE, expected, rows_of
 
 from loki_py.chunks.pack.writer import PackWriter
 from loki_py.errors import Unavailable
@@ -19,17 +19,6 @@ from loki_py.ingester.flusher import (
     PACK_BYTES_MIN,
     pack_bytes_max,
 )
-
-
-class AwayStore(MemoryStore):
-    """An object store that rejects uploads while `is_unreachable` is set."""
-
-    is_unreachable = True
-
-    def put(self, key, data):
-        if self.is_unreachable:
-            raise Unavailable("not reached")
-        super().put(key, data)
 
 
 async def test_flushes_during_a_store_outage_do_not_fill_the_disk(tmp_path):

@@ -4,9 +4,9 @@ import numpy as np
 import pytest
 from fakes.ingester_rig import A, B, IngesterRig
 from fakes.ingesters import batch_of, following, group_of
+from fakes.rigs.away_store import AwayStore
+from fakes.rigs.ingester_rows import ALL, THREE, expected, rows_of
 from prometheus_client import CollectorRegistry
-from test_failing_flushes import AwayStore
-from test_ingester_service import ALL, THREE, expected, rows_of
 
 from loki_py.cluster.protocols import PushResult
 from loki_py.config.limits import Limits, StaticOverrides

@@ -5,10 +5,9 @@ import os
 import pytest
 from fakes.ingester_rig import SECOND, A, B, IngesterRig
 from fakes.ingesters import following, group_of
-from test_ingester_service import ALL, THREE, expected, rows_of
+from fakes.rigs.ingester_rows import ALL, THREE, entries_flushed, expected, rows_of
 
 from loki_py.errors import DataUnreadable
-from loki_py.index.files import decode_index_file
 from loki_py.ingester import hot_tier
 from loki_py.ingester.flush_scheduler import FlushReason
 from loki_py.model.matchers import Matcher, MatchType
@@ -28,11 +27,6 @@ async def test_hot_tier_limits_the_number_of_small_block_files(tmp_path, monkeyp
         assert len(list((tmp_path / "blocks").glob("*.flushed"))) == 5
         newest = [(0, second - 12, f"line {second}") for second in range(7, 12)]
         assert await rows_of(ingester) == expected(rig, *newest)
-
-
-def entries_flushed(rig):
-    files = [decode_index_file(index) for _, _, index in rig.flushed]
-    return sum(file.chunks["entries"].sum() for file in files)
 
 
 async def test_entries_dropped_from_the_hot_tier_are_not_flushed_again_after_a_restart(

@@ -7,9 +7,10 @@ from types import SimpleNamespace
 
 import pyarrow as pa
 import pytest
-from fakes.ingester_rig import SECOND, A, B, IngesterRig, with_changes
+from fakes.ingester_rig import SECOND, IngesterRig, with_changes
 from fakes.ingesters import group_of
 from fakes.memory_store import MemoryStore
+from fakes.rigs.ingester_rows import ALL, THREE, expected, rows_of
 from fakes.scans import batches_of
 
 from loki_py.chunks.pack.reader import Pack
@@ -20,37 +21,7 @@ from loki_py.ingester.wal import log
 from loki_py.ingester.wal.segment_file import Disk
 from loki_py.model.batch import METADATA_COLUMNS_MAX
 from loki_py.model.matchers import Matcher, MatchType
-from loki_py.scan.spec import Columns, ReadStats, Scan, Skipped
-
-ALL = Scan((Matcher("app", MatchType.REGEXP, ".+"),), 0, 2**62)
-
-
-async def rows_of(ingester, scan=ALL, tenant="t"):
-    """Return all entries that the ingester selects, as sorted tuples."""
-    stats = ReadStats()
-    rows = []
-    selection = await ingester.select(tenant, scan)
-    for fragment in selection.fragments:
-        batch = await asyncio.to_thread(fragment.read, scan.columns, stats)
-        rows += [
-            (batch.streams[s].text, t, line)
-            for s, t, line in zip(
-                batch.stream.tolist(),
-                batch.timestamp_ns.tolist(),
-                batch.line.to_pylist(),
-                strict=True,
-            )
-        ]
-    return sorted(rows)
-
-
-def expected(rig, *rows):
-    return sorted(
-        ((A, B)[s].text, rig.clock.time_ns + t * SECOND, line) for s, t, line in rows
-    )
-
-
-THREE = ((0, 1, "one"), (1, 1, "two"), (0, 2, "three"))
+from loki_py.scan.spec import Columns, ReadStats, Skipped
 
 
 async def test_pushed_entries_are_read_back(tmp_path):

@@ -2,55 +2,13 @@
 
 import shutil
 
-import pyarrow as pa
 import pytest
 from fakes.ingester_rig import IngesterRig
-from fakes.ingesters import group_of
-from test_ingester_service import ALL, rows_of
+from fakes.rigs.ingester_rows import ALL, rows_of
+from fakes.rigs.restarts import crashed_after, push, stopped_after, stored_lines
 
-from loki_py.chunks.pack.reader import Pack, row_read
-from loki_py.chunks.pack.selection import PackSelection
 from loki_py.errors import DataUnreadable
 from loki_py.ingester.flush_scheduler import FlushReason
-from loki_py.scan.spec import Columns
-
-
-async def push(rig, ingester, line, tenant="t"):
-    rig.clock.advance(10**9)
-    assert (
-        await ingester.push(group_of(tenant, rig.batch((0, 0, line))))
-    ).rejected == {}
-
-
-async def stopped_after(rig, *lines, tenant="t"):
-    async with rig.ingester() as ingester:
-        for line in lines:
-            await push(rig, ingester, line, tenant)
-
-
-async def crashed_after(rig, *lines):
-    """Push lines and simulate a crash, by restoring the files from before shutdown."""
-    image = rig.folder / "image"
-    async with rig.ingester() as ingester:
-        for line in lines:
-            await push(rig, ingester, line)
-        for part in ("wal", "blocks"):
-            shutil.copytree(rig.folder / part, image / part)
-    for part in ("wal", "blocks"):
-        shutil.rmtree(rig.folder / part)
-        (image / part).rename(rig.folder / part)
-
-
-async def stored_lines(rig, tenant="t"):
-    """Start an ingester, flush it, and return the lines in the tenant's packs."""
-    async with rig.ingester() as ingester:
-        await ingester.flush()
-    lines = set()
-    for key in rig.store.list(f"{tenant}/packs/"):
-        pack = Pack.open(pa.py_buffer(rig.store.get(key)))
-        batch = pack.run(row_read(PackSelection.whole(pack.footer), Columns()))
-        lines.update(batch.line.to_pylist())
-    return lines
 
 
 def only(rig, pattern):

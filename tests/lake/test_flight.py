@@ -8,7 +8,6 @@ import httpx
 import polars as pl
 import pyarrow as pa
 import pytest
-from e2e.harness import until
 from fakes.certificates import Authority
 from fakes.compactors import DAY, HOUR
 from fakes.lakes import (
@@ -21,6 +20,7 @@ from fakes.lakes import (
     secret_of,
     settings_of,
 )
+from fakes.waiting import until
 from pyarrow import flight
 
 from bench.support.server import Server

@@ -6,8 +6,8 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from e2e.harness import until
 from fakes.required import require
+from fakes.waiting import until
 
 from launcher.member import is_ready
 from launcher.ports import free_port

@@ -2,7 +2,7 @@
 
 import pytest
 from e2e.harness import Server
-from e2e.test_conformance_http import (  # noqa: F401  # they run with our `url`
+from fakes.rigs.recorded_responses import (  # noqa: F401  # they run with our `url`
     CORPORA,
     SETTINGS,
     push_corpus,

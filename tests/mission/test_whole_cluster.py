@@ -12,8 +12,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pyarrow.parquet as pq
 import pytest
-from e2e.harness import NS_PER_S, Api, Server, until
+from e2e.harness import NS_PER_S, Api, Server
 from fakes.required import require
+from fakes.waiting import until
 from pymemcache import Client
 
 from launcher.cluster import BUCKET, LocalCluster

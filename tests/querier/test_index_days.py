@@ -1,8 +1,9 @@
 """A query loads only the index files of the days that can affect it."""
 
 import pytest
+from fakes.buckets import Bucket
 from fakes.memory_store import MemoryStore
-from test_store_reader import NOW, STREAMS, Bucket, S, entries, lines_of, scan
+from fakes.rigs.stored_entries import NOW, STREAMS, S, entries, lines_of, scan
 
 from loki_py.base.encoding.ulid import ulid_of
 from loki_py.base.runtime.clock import ManualClock

@@ -6,8 +6,8 @@ from dataclasses import replace
 import numpy as np
 import pytest
 from fakes.memory_store import MemoryStore
+from fakes.rigs.query_sources import API, NOW, WEB, FakeIngester, FakeStore, entries
 from fakes.scans import Batches, batches_of, run_leaf
-from querier.test_querier import API, NOW, WEB, FakeIngester, FakeStore, entries
 
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.base.runtime.scheduler import Job

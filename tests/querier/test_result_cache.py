@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 import numpy as np
 import pyarrow as pa
 import pytest
-from test_querier import FakeStore
+from fakes.rigs.query_sources import FakeStore
 
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.cluster.protocols import Selection

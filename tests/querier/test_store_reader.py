@@ -7,6 +7,7 @@ import numpy as np
 import pyarrow as pa
 import pytest
 from fakes.buckets import Bucket
+from fakes.rigs.stored_entries import ANY, NOW, STREAMS, S, entries, lines_of, scan
 from fakes.scans import Batches, batches_of, inline_threads, run_leaf
 from fakes.searches import prefilter_with, search_for
 
@@ -17,8 +18,6 @@ from loki_py.chunks.pack.reader import Pack, row_read
 from loki_py.errors import DataUnreadable, Unavailable
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import plan_of
-from loki_py.model.batch import EntryBatch
-from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.executor import QueryExecutor
@@ -27,27 +26,9 @@ from loki_py.querier.plan import planner
 from loki_py.querier.sources import index as store_index
 from loki_py.querier.sources import packs as reader_module
 from loki_py.querier.sources.packs import StoreReader
-from loki_py.scan.spec import Columns, ReadStats, Scan, Skipped
+from loki_py.scan.spec import Columns, ReadStats, Skipped
 from loki_py.storage.fetch import REQUESTS_MAX
 from loki_py.storage.inventory import keys_of
-
-S = 1_000_000_000
-NOW = 1_700_000_000 * S
-STREAMS = tuple(LabelSet.of({"app": f"app{i}"}) for i in range(4))
-ANY = (Matcher("app", MatchType.REGEXP, ".+"),)
-
-
-def entries(rows, *, start=0, streams=STREAMS):
-    """`rows` entries of each stream, one a second."""
-    count = rows * len(streams)
-    times = np.tile(np.arange(start, start + rows), len(streams)) * S + NOW
-    return EntryBatch(
-        streams,
-        np.repeat(np.arange(len(streams), dtype=np.uint32), rows),
-        times.astype(np.int64),
-        pa.array([f"line {i} of many" for i in range(count)], pa.large_string()),
-        {"trace": pa.array([f"t{i}" for i in range(count)], pa.large_string())},
-    )
 
 
 @pytest.fixture
@@ -65,16 +46,6 @@ def reader(bucket, clock):
     reader = StoreReader(bucket.store, clock)
     yield reader
     reader.close()
-
-
-def scan(matchers=ANY, start=0, end=10_000, **more):
-    return Scan(matchers, NOW + start * S, NOW + end * S, **more)
-
-
-def lines_of(fragments, columns=Columns(), stats=None):  # noqa: B008
-    stats = stats or ReadStats()
-    batches = [fragment.read(columns, stats) for fragment in fragments]
-    return sorted(line for batch in batches for line in batch.line.to_pylist())
 
 
 def scanned(fragments, scan, stats=None):

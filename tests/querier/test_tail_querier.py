@@ -4,8 +4,8 @@ import asyncio
 import contextlib
 
 import pytest
+from fakes.rigs.query_sources import API, NOW, WEB, FakeIngester, FakeStore, S, entries
 from prometheus_client import CollectorRegistry
-from test_querier import API, NOW, WEB, FakeIngester, FakeStore, S, entries
 
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.cluster.protocols import NewEntries

@@ -3,8 +3,9 @@
 import asyncio
 
 import pytest
+from fakes.buckets import Bucket
 from fakes.entry_batches import batch_of, selected
-from test_store_reader import NOW, Bucket, S
+from fakes.rigs.stored_entries import NOW, S
 
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.cluster.protocols import InstanceLost, Selection, WithWarnings

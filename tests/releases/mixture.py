@@ -11,7 +11,8 @@ import time
 from contextlib import contextmanager
 from urllib.parse import urlencode
 
-from e2e.harness import PUSH, WAIT_S_MAX, Api, push_body
+from e2e.harness import PUSH, Api, push_body
+from fakes.waiting import WAIT_S_MAX
 from simulation.entries import MINUTE_NS, SECOND_NS, SERVICES, random_entries
 from simulation.queries import LIVE_PANELS, live_panels, random_filter, random_query
 from websockets.sync.client import connect

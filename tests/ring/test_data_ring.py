@@ -1,10 +1,9 @@
 """The data ring: reads never overlook an instance that holds data."""
 
-import asyncio
-
 import pytest
 from fakes.memory_kv import MemoryKv
 from fakes.rings import instance
+from fakes.waiting import eventually
 
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.ring.desc import InstanceState
@@ -28,12 +27,6 @@ async def ring(kv):
     await ring.stop()
 
 
-async def until(condition):
-    async with asyncio.timeout(30):
-        while not condition():  # noqa: ASYNC110  # MemoryKv has no event for it
-            await asyncio.sleep(0)
-
-
 async def register(kv, *instances):
     await kv.write({SETTINGS.instance_key(i.instance_id): encode(i) for i in instances})
 
@@ -49,7 +42,7 @@ def ids(instances):
 async def test_live_holder_is_queried_and_not_missing(kv, ring):
     await hold(kv, "a")
     await register(kv, instance("a", tokens=[1]))
-    await until(lambda: ring.holders and ring.ring.instances)
+    await eventually(lambda: ring.holders and ring.ring.instances)
 
     assert ids(ring.read_set().queried) == ["a"]
     assert ring.read_set().missing == ()
@@ -61,7 +54,7 @@ async def test_holder_without_a_ring_entry_counts_as_missing(kv, ring):
     leaving = instance("a", tokens=[1], state=InstanceState.LEAVING)
     await register(kv, leaving, instance("b", tokens=[2]))
     await kv.delete(SETTINGS.instance_key("a"))
-    await until(lambda: ring.holders and list(ring.ring.instances) == ["b"])
+    await eventually(lambda: ring.holders and list(ring.ring.instances) == ["b"])
 
     assert ids(ring.read_set().queried) == ["b"]
     assert ids(ring.read_set().missing) == ["a"]
@@ -73,16 +66,16 @@ async def test_restarting_holder_is_listed_as_missing_only_once(kv, ring):
     await hold(kv, "a")
     pending = instance("a", tokens=[1], state=InstanceState.PENDING)
     await register(kv, pending)
-    await until(lambda: ring.holders and ring.ring.instances)
+    await eventually(lambda: ring.holders and ring.ring.instances)
 
     assert ids(ring.read_set().missing) == ["a"]
 
 
 async def test_released_holder_is_not_missing(kv, ring):
     await hold(kv, "a")
-    await until(lambda: ring.holders)
+    await eventually(lambda: ring.holders)
     await ring.writes.release(instance("a"))
-    await until(lambda: not ring.holders)
+    await eventually(lambda: not ring.holders)
 
     assert ring.read_set().missing == ()
 
@@ -90,9 +83,9 @@ async def test_released_holder_is_not_missing(kv, ring):
 async def test_read_quorum_no_longer_expects_a_forgotten_instance(kv, ring):
     await hold(kv, "a")
     await register(kv, instance("a", tokens=[1]))
-    await until(lambda: ring.holders and ring.ring.instances)
+    await eventually(lambda: ring.holders and ring.ring.instances)
     await ring.forget("a")
-    await until(lambda: not ring.holders and not ring.ring.instances)
+    await eventually(lambda: not ring.holders and not ring.ring.instances)
 
     assert ring.read_set().missing == ()
 

@@ -12,6 +12,7 @@ from fakes.certificates import Authority
 from fakes.etcd_server import EtcdServer
 from fakes.forwarder import Forwarder
 from fakes.required import require
+from fakes.waiting import eventually
 
 from loki_py.base.runtime.clock import SystemClock
 from loki_py.config.ring_schema import EtcdConfig
@@ -92,13 +93,6 @@ async def cluster(etcd):
     await made.stop()
 
 
-async def until(condition, seconds_max=UNTIL_S_MAX):
-    deadline_s = time.monotonic() + seconds_max
-    while not condition():
-        assert time.monotonic() < deadline_s, "it did not come to pass"
-        await asyncio.sleep(0.02)
-
-
 async def stays(condition, seconds):
     deadline_s = time.monotonic() + seconds
     while time.monotonic() < deadline_s:
@@ -116,7 +110,7 @@ async def joined(watcher, *instances):
     Both checks are needed: a watcher may see a write before the writer gets its
     response.
     """
-    await until(
+    await eventually(
         lambda: (
             not any(each.reason_not_ready() for each in instances)
             and names_in(watcher) == sorted(i.desc.instance_id for i in instances)
@@ -130,7 +124,7 @@ async def test_watcher_sees_instances_join_and_leave(cluster):
 
     await joined(watcher, a, b)
     a.leave()
-    await until(lambda: names_in(watcher) == ["b"])
+    await eventually(lambda: names_in(watcher) == ["b"])
     assert watcher.ring.instances["a"].state is InstanceState.LEAVING
 
 
@@ -141,8 +135,8 @@ async def test_crashed_instance_becomes_unhealthy_and_is_forgotten(cluster):
 
     await cluster.crash(a)
 
-    await until(lambda: names_in(watcher) == ["b"])
-    await until(lambda: set(watcher.ring.instances) == {"b"})
+    await eventually(lambda: names_in(watcher) == ["b"])
+    await eventually(lambda: set(watcher.ring.instances) == {"b"})
 
 
 async def test_entry_of_a_crashed_instance_expires_with_its_lease(cluster):
@@ -175,7 +169,7 @@ async def test_instance_cut_off_from_etcd_stays_ready_and_rejoins_later(cluster,
     tokens = a.desc.tokens
 
     await wire.cut()
-    await until(lambda: set(watcher.ring.instances) == {"b"})
+    await eventually(lambda: set(watcher.ring.instances) == {"b"})
     assert a.reason_not_ready() is None
     await wire.open()
 
@@ -204,7 +198,7 @@ async def test_ring_keeps_working_while_etcd_is_killed(cluster, etcd):
     tokens = a.desc.tokens
 
     etcd.kill()
-    await until(lambda: watcher.is_unreachable)
+    await eventually(lambda: watcher.is_unreachable)
     await stays(
         lambda: (
             names_in(watcher) == ["a", "b"]
@@ -214,7 +208,7 @@ async def test_ring_keeps_working_while_etcd_is_killed(cluster, etcd):
     )
     etcd.start()
 
-    await until(lambda: not watcher.is_unreachable)
+    await eventually(lambda: not watcher.is_unreachable)
     await stays(lambda: names_in(watcher) == ["a", "b"], 2 * RING.lease_s)
     assert watcher.ring.instances["a"].tokens == tokens == a.desc.tokens
 
@@ -228,7 +222,7 @@ async def test_instances_register_again_after_etcd_loses_its_data(cluster, etcd)
 
     etcd.kill()
     etcd.wipe()
-    await until(lambda: watcher.is_unreachable)
+    await eventually(lambda: watcher.is_unreachable)
     etcd.start()
     await stays(lambda: names_in(watcher) == ["a", "b", "c"], 2 * RING.lease_s)
 
@@ -275,11 +269,11 @@ async def test_ring_keeps_working_while_etcd_is_frozen(cluster, etcd):
     await joined(watcher, a)
 
     etcd.pause()
-    await until(lambda: watcher.is_unreachable)
+    await eventually(lambda: watcher.is_unreachable)
     await stays(lambda: names_in(watcher) == ["a"], 2 * RING.lease_s)
     etcd.resume()
 
-    await until(lambda: not watcher.is_unreachable)
+    await eventually(lambda: not watcher.is_unreachable)
     await stays(lambda: names_in(watcher) == ["a"], 2 * RING.lease_s)
     assert a.reason_not_ready() is None
 
@@ -304,7 +298,7 @@ async def test_restarted_instance_gets_its_tokens_back(cluster, tmp_path):
     a = await cluster.instance("a", path)
     await joined(watcher, a)
     await cluster.crash(a)
-    await until(lambda: not watcher.ring.instances)
+    await eventually(lambda: not watcher.ring.instances)
     b = await cluster.instance("b")
 
     again = await cluster.instance("a", path)

@@ -1,10 +1,9 @@
 """The watcher: a ring snapshot that follows the store and survives its outages."""
 
-import asyncio
-
 import pytest
 from fakes.memory_kv import MemoryKv
 from fakes.rings import NS_PER_S, instance
+from fakes.waiting import eventually
 
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.base.runtime.tasks import BACKOFF_S_MAX, backoff_s
@@ -38,13 +37,6 @@ async def register(kv, *names):
     await kv.write(puts)
 
 
-async def until(condition):
-    """Let other tasks run until the condition holds."""
-    async with asyncio.timeout(30):
-        while not condition():  # noqa: ASYNC110  # MemoryKv has no event for it
-            await asyncio.sleep(0)
-
-
 def names_in(watcher):
     return [i.instance_id for i in watcher.writable()]
 
@@ -63,9 +55,9 @@ async def test_watcher_sees_instances_being_added_and_removed(kv, watcher):
     await watcher.start()
 
     await register(kv, "a", "b")
-    await until(lambda: names_in(watcher) == ["a", "b"])
+    await eventually(lambda: names_in(watcher) == ["a", "b"])
     await kv.delete(SETTINGS.instance_key("a"))
-    await until(lambda: names_in(watcher) == ["b"])
+    await eventually(lambda: names_in(watcher) == ["b"])
 
     await watcher.stop()
 
@@ -75,7 +67,7 @@ async def test_last_snapshot_is_used_during_a_store_outage(kv, watcher, clock):
     await watcher.start()
 
     kv.is_reachable = False
-    await until(lambda: watcher.is_unreachable)
+    await eventually(lambda: watcher.is_unreachable)
     clock.advance(3_600 * NS_PER_S)
 
     assert names_in(watcher) == ["a"]
@@ -130,7 +122,7 @@ async def test_compacted_history_leads_to_a_full_read(kv, watcher):
     await register(kv, "a", "b")
     kv.compact()
 
-    await until(lambda: names_in(watcher) == ["a", "b"])
+    await eventually(lambda: names_in(watcher) == ["a", "b"])
     await watcher.stop()
 
 

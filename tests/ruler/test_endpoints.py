@@ -8,7 +8,8 @@ from urllib.parse import parse_qs
 
 import pytest
 from fakes.http_receiver import HttpReceiver
-from test_remote_writer import S, Writing, arrived, names, until
+from fakes.rigs.remote_writes import S, Writing, arrived, names
+from fakes.waiting import eventually
 
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.client.connection import RequestFailed
@@ -134,7 +135,7 @@ async def test_retry_after_is_honored(tmp_path, receiver, monkeypatch, status):
     )
     async with Writing(tmp_path, receiver.url) as writing:
         await writing.write(1)
-        await until(receiver.bodies)
+        await eventually(receiver.bodies)
 
     assert max(pauses) == 30
 
@@ -144,7 +145,7 @@ async def test_no_request_exceeds_max_samples_per_send(tmp_path, receiver):
     async with Writing(tmp_path, receiver.url, queue=queue) as writing:
         for first, end in ((0, 3), (3, 6), (6, 17)):
             await writing.write(*range(first, end))
-        await until(lambda: arrived(receiver) == list(range(17)))
+        await eventually(lambda: arrived(receiver) == list(range(17)))
 
     assert max(map(len, names(receiver))) == 4
 

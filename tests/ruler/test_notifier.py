@@ -1,11 +1,11 @@
 """The notifier delivers alerts to each Alertmanager independently."""
 
-import asyncio
 import json
 
 import pytest
 from fakes.certificates import Authority
 from fakes.http_receiver import HttpReceiver
+from fakes.waiting import eventually
 from prometheus_client import CollectorRegistry, generate_latest
 
 from loki_py.base.runtime.clock import ManualClock
@@ -70,12 +70,6 @@ def labels(alertmanager):
     return [alert["labels"] for alerts in bodies for alert in alerts]
 
 
-async def until(condition):
-    async with asyncio.timeout(10):
-        while not condition():  # noqa: ASYNC110  # set by another thread
-            await asyncio.sleep(0.002)
-
-
 async def test_forgetting_a_tenant_removes_its_metrics(alertmanager):
     """The tenant's queued notifications are still sent."""
     async with Notifying(alertmanager.url) as notifying:
@@ -85,7 +79,7 @@ async def test_forgetting_a_tenant_removes_its_metrics(alertmanager):
         assert labels(alertmanager) == [{"n": "1"}]
         assert b'user="t"' not in generate_latest(notifying.registry)
         await notifying.send(2)
-        await until(lambda: len(labels(alertmanager)) == 2)
+        await eventually(lambda: len(labels(alertmanager)) == 2)
 
 
 async def test_each_alertmanager_gets_every_alert(alertmanager):
@@ -93,7 +87,7 @@ async def test_each_alertmanager_gets_every_alert(alertmanager):
         named = other.url.replace("//", "//ann:pa%40ss@") + "/prefix"
         async with Notifying(alertmanager.url, named) as notifying:
             await notifying.send(1, 2)
-            await until(lambda: alertmanager.bodies() and other.bodies())
+            await eventually(lambda: alertmanager.bodies() and other.bodies())
 
     assert labels(alertmanager) == labels(other) == [{"n": "1"}, {"n": "2"}]
     [first], [second] = alertmanager.received, other.received
@@ -111,7 +105,7 @@ async def test_configured_credentials_override_those_in_the_url(alertmanager, tm
     client = {"credentials_file": str(tmp_path / "token")}
     async with Notifying(url, alertmanager_client=client) as notifying:
         await notifying.send(1)
-        await until(alertmanager.bodies)
+        await eventually(alertmanager.bodies)
 
     assert alertmanager.received[0].headers["Authorization"] == "Bearer secret"
 
@@ -123,19 +117,19 @@ async def test_alertmanager_that_hangs_delays_no_other(alertmanager):
             hanging.url, alertmanager.url, notification_timeout="50ms"
         ) as notifying:
             await notifying.send(1)
-            await until(alertmanager.bodies)
-            await until(lambda: notifying.metric("errors_total") >= 1)
+            await eventually(alertmanager.bodies)
+            await eventually(lambda: notifying.metric("errors_total") >= 1)
             hanging.resume()
-            await until(hanging.bodies)
+            await eventually(hanging.bodies)
 
 
 async def test_recovered_alertmanager_gets_the_latest_state(alertmanager):
     alertmanager.statuses = [500] * 5
     async with Notifying(alertmanager.url) as notifying:
         await notifying.send(1, 2)
-        await until(lambda: alertmanager.received)
+        await eventually(lambda: alertmanager.received)
         await notifying.send(1, ends_ns=10**9)
-        await until(lambda: len(labels(alertmanager)) == 2)
+        await eventually(lambda: len(labels(alertmanager)) == 2)
 
     ends = {
         alert["labels"]["n"]: alert["endsAt"]
@@ -149,9 +143,9 @@ async def test_refused_alerts_are_dropped_and_counted(alertmanager):
     alertmanager.refuses = lambda body: b'"1"' in body
     async with Notifying(alertmanager.url) as notifying:
         await notifying.send(1)
-        await until(lambda: notifying.metric("dropped_total") == 1)
+        await eventually(lambda: notifying.metric("dropped_total") == 1)
         await notifying.send(2)
-        await until(lambda: labels(alertmanager) == [{"n": "2"}])
+        await eventually(lambda: labels(alertmanager) == [{"n": "2"}])
 
 
 async def test_queue_is_bounded(alertmanager):
@@ -161,7 +155,7 @@ async def test_queue_is_bounded(alertmanager):
         assert notifying.metric("dropped_total") == 7
         assert notifying.metric("queue_length") == 3
         alertmanager.resume()
-        await until(lambda: len(labels(alertmanager)) == 3)
+        await eventually(lambda: len(labels(alertmanager)) == 3)
 
 
 async def test_external_labels_and_relabeling_are_applied(alertmanager):
@@ -171,7 +165,7 @@ async def test_external_labels_and_relabeling_are_applied(alertmanager):
         alertmanager.url, external=external, alert_relabel_configs=steps
     ) as notifying:
         await notifying.send(1)
-        await until(alertmanager.bodies)
+        await eventually(alertmanager.bodies)
 
     assert labels(alertmanager) == [{"cluster": "lab", "n": "1"}]
 
@@ -197,7 +191,7 @@ async def test_alertmanagers_are_found_by_srv_records(alertmanager):
         for number in range(3):
             await notifying.send(number)
             clock.advance(40 * 10**9)
-        await until(lambda: len(labels(alertmanager)) == 3)
+        await eventually(lambda: len(labels(alertmanager)) == 3)
 
     assert dns_results == []
     assert alertmanager.received[0].path == "/prefix/api/v2/alerts"
@@ -209,11 +203,11 @@ async def test_alertmanager_removed_from_the_config_is_forgotten(alertmanager):
         pass
     async with Notifying(away.url) as notifying:
         await notifying.send(1)
-        await until(lambda: notifying.metric("errors_total"))
+        await eventually(lambda: notifying.metric("errors_total"))
         changed = AlertmanagerConfig(alertmanager_url=alertmanager.url)
         notifying.notifier._config_of = lambda _: changed
         await notifying.send(2)
-        await until(alertmanager.bodies)
+        await eventually(alertmanager.bodies)
         assert notifying.metric("queue_length") == notifying.metric("errors_total") == 0
 
 
@@ -224,7 +218,7 @@ async def test_tls_server_name_overrides_the_host_name(tmp_path):
     with HttpReceiver(certificate=files) as secure:
         async with Notifying(secure.url, alertmanager_client=tls) as notifying:
             await notifying.send(1)
-            await until(secure.bodies)
+            await eventually(secure.bodies)
 
 
 async def test_queued_notifications_are_sent_on_stop(alertmanager):

@@ -1,23 +1,15 @@
 """Remote write delivers samples in order and once, despite failures and restarts."""
 
 import asyncio
-import re
 
 import pytest
 from fakes.format_pages import hex_example
 from fakes.http_receiver import HttpReceiver
-from prometheus_client import CollectorRegistry
+from fakes.rigs.remote_writes import HOUR_NS, Writing, arrived, names
+from fakes.waiting import eventually
 
-from loki_py.base.runtime.clock import ManualClock
-from loki_py.base.runtime.tasks import end_task
-from loki_py.config.ruler_schema import RemoteWriteClientConfig
 from loki_py.ruler import remote_write, sample_files
-from loki_py.ruler.metrics import WriterMetrics
-from loki_py.ruler.remote_write import RemoteWriter, WriterSettings
 from loki_py.wire.remote_write import decompressed, encode_samples
-
-S = 1_000_000_000
-HOUR_NS = 3600 * S
 
 
 @pytest.fixture
@@ -26,80 +18,11 @@ def receiver():
         yield running
 
 
-class Writing:
-    """A writer with numbered series, so that tests can identify them in requests."""
-
-    def __init__(self, folder, url, **changes):
-        self.folder = folder
-        self.clock = ManualClock()
-        self.registry = CollectorRegistry()
-        queue = {
-            "batch_send_deadline": "1ms",
-            "min_backoff": "1ms",
-            "max_backoff": "5ms",
-        }
-        self.config = RemoteWriteClientConfig.model_validate(
-            {
-                "url": url,
-                "queue_config": {**queue, **changes.pop("queue", {})},
-                **changes,
-            }
-        )
-        self.writer = RemoteWriter(
-            WriterSettings(folder, 4 * HOUR_NS, names_tenant=True),
-            lambda _: {"prom": self.config},
-            self.clock,
-            WriterMetrics(self.registry),
-        )
-
-    async def __aenter__(self):
-        await self.writer.start()
-        return self
-
-    async def __aexit__(self, *_):
-        await self.writer.stop()
-
-    async def kill(self):
-        """Simulate a killed process: stop without a graceful shutdown."""
-        [queue] = self.writer._queues.values()
-        await end_task(queue._task)
-        if queue._files._open:
-            queue._files._open.close()
-
-    async def write(self, *names, tenant="t"):
-        samples = [((("__name__", f"series_{name}"),), 1.0) for name in names]
-        await self.writer.write(tenant, samples, at_ns=self.clock.now_ns())
-
-    def metric(self, name):
-        total = 0.0
-        for metric in self.registry.collect():
-            total += sum(s.value for s in metric.samples if s.name.endswith(name))
-        return total
-
-
-def names(receiver):
-    """Return the series numbers in each request that the receiver accepted."""
-    return [
-        [int(each) for each in re.findall(rb"series_(\d+)", decompressed(body))]
-        for body in receiver.bodies()
-    ]
-
-
-def arrived(receiver):
-    return [each for request in names(receiver) for each in request]
-
-
-async def until(condition):
-    async with asyncio.timeout(10):
-        while not condition():  # noqa: ASYNC110  # set by another thread
-            await asyncio.sleep(0.002)
-
-
 async def test_samples_of_one_timestamp_are_sent_in_one_request(tmp_path, receiver):
     url = f"{receiver.url}/api/v1/write?a=b"
     async with Writing(tmp_path, url, headers={"X-Extra": "1"}) as writing:
         await writing.write(1, 2)
-        await until(receiver.bodies)
+        await eventually(receiver.bodies)
 
     [received] = receiver.received
     assert names(receiver) == [[1, 2]]
@@ -119,9 +42,9 @@ async def test_failed_request_is_retried_before_later_samples_are_sent(
     receiver.statuses = [status] * 3
     async with Writing(tmp_path, receiver.url) as writing:
         await writing.write(1)
-        await until(lambda: len(receiver.received) >= 2)
+        await eventually(lambda: len(receiver.received) >= 2)
         await writing.write(2)
-        await until(lambda: arrived(receiver) == [1, 2])
+        await eventually(lambda: arrived(receiver) == [1, 2])
 
     assert len({each.body for each in receiver.received[:4]}) == 1
     assert writing.metric("samples_retried_total") == 3
@@ -138,8 +61,8 @@ async def test_samples_wait_on_disk_while_the_receiver_is_down(tmp_path, receive
     await away.kill()
 
     async with Writing(tmp_path, receiver.url) as later:
-        await until(lambda: arrived(receiver) == [0, 1, 2, 3, 4])
-        await until(lambda: later.metric("samples_pending") == 0)
+        await eventually(lambda: arrived(receiver) == [0, 1, 2, 3, 4])
+        await eventually(lambda: later.metric("samples_pending") == 0)
 
 
 async def test_other_files_in_the_folder_are_left_alone(tmp_path, receiver):
@@ -149,7 +72,7 @@ async def test_other_files_in_the_folder_are_left_alone(tmp_path, receiver):
         (folder / name).write_text("x")
     async with Writing(tmp_path, receiver.url) as writing:
         await writing.write(1)
-        await until(lambda: arrived(receiver) == [1])
+        await eventually(lambda: arrived(receiver) == [1])
 
     assert len(list(folder.iterdir())) == 3
 
@@ -164,7 +87,7 @@ async def test_sample_files_written_by_a_newer_release_are_left_alone(
         (folder / name).write_bytes(newer)
     async with Writing(tmp_path, receiver.url) as writing:
         await writing.write(1)
-        await until(lambda: arrived(receiver) == [1])
+        await eventually(lambda: arrived(receiver) == [1])
 
     assert [path.read_bytes() for path in folder.iterdir()] == [newer] * 2
 
@@ -173,14 +96,14 @@ async def test_full_disk_loses_samples_and_reports_it(tmp_path, receiver, monkey
     """Samples written after space is freed are sent."""
     async with Writing(tmp_path, receiver.url) as writing:
         await writing.write(1)
-        await until(lambda: arrived(receiver) == [1])
+        await eventually(lambda: arrived(receiver) == [1])
         with monkeypatch.context() as patch:
             patch.setattr(sample_files, "encode_frame", full)
             await writing.write(2)
             assert writing.metric("appender_ready") == 0
         await writing.write(3)
         assert writing.metric("appender_ready") == 1
-        await until(lambda: arrived(receiver) == [1, 3])
+        await eventually(lambda: arrived(receiver) == [1, 3])
 
 
 def full(*_, **__):
@@ -194,7 +117,7 @@ async def test_rejected_sample_does_not_drop_the_rest_of_its_batch(tmp_path, rec
     ) as writing:
         for number in range(8):
             await writing.write(number)
-        await until(lambda: arrived(receiver) == [0, 1, 2, 4, 5, 6, 7])
+        await eventually(lambda: arrived(receiver) == [0, 1, 2, 4, 5, 6, 7])
 
     assert writing.metric("samples_failed_total") == 1
 
@@ -211,24 +134,24 @@ async def test_batch_splitting_is_bounded_if_the_receiver_rejects_everything(
     await away.kill()
 
     async with Writing(tmp_path, receiver.url) as writing:
-        await until(lambda: writing.metric("samples_failed_total") == 200)
-        await until(lambda: writing.metric("samples_pending") == 0)
+        await eventually(lambda: writing.metric("samples_failed_total") == 200)
+        await eventually(lambda: writing.metric("samples_pending") == 0)
         assert len(receiver.received) <= 2 * (remote_write.SPLITS_MAX + 4) + 2
         receiver.refuses = lambda _: False
         await writing.write(200)
-        await until(lambda: arrived(receiver) == [200])
+        await eventually(lambda: arrived(receiver) == [200])
 
 
 async def test_samples_that_are_too_old_are_dropped(tmp_path, receiver):
     receiver.statuses = [500] * 1000
     async with Writing(tmp_path, receiver.url) as writing:
         await writing.write(1)
-        await until(lambda: receiver.received)
+        await eventually(lambda: receiver.received)
         writing.clock.advance(5 * HOUR_NS)
-        await until(lambda: writing.metric("samples_dropped_total") == 1)
+        await eventually(lambda: writing.metric("samples_dropped_total") == 1)
         receiver.statuses = []
         await writing.write(2)
-        await until(lambda: arrived(receiver) == [2])
+        await eventually(lambda: arrived(receiver) == [2])
 
 
 async def test_oldest_samples_are_dropped_when_the_queue_exceeds_its_size_limit(
@@ -244,7 +167,7 @@ async def test_oldest_samples_are_dropped_when_the_queue_exceeds_its_size_limit(
         assert writing.metric("samples_dropped_total") > 30
         assert sum(each.stat().st_size for each in tmp_path.rglob("*.samples")) <= 400
         receiver.resume()
-        await until(lambda: arrived(receiver)[-1:] == [49])
+        await eventually(lambda: arrived(receiver)[-1:] == [49])
 
 
 async def test_receiver_that_hangs_delays_no_other_tenant(
@@ -261,7 +184,7 @@ async def test_receiver_that_hangs_delays_no_other_tenant(
         async with writing:
             await writing.write(1, tenant="slow")
             await writing.write(2)
-            await until(lambda: arrived(receiver) == [2])
+            await eventually(lambda: arrived(receiver) == [2])
 
 
 async def test_write_relabel_configs_are_applied(tmp_path, receiver):
@@ -271,7 +194,7 @@ async def test_write_relabel_configs_are_applied(tmp_path, receiver):
     ]
     async with Writing(tmp_path, receiver.url, write_relabel_configs=steps) as writing:
         await writing.write(1, 2)
-        await until(receiver.bodies)
+        await eventually(receiver.bodies)
 
     assert names(receiver) == [[2]]
     assert b"source\x12\x04loki" in decompressed(receiver.received[0].body)

@@ -2,17 +2,17 @@
 
 import asyncio
 import threading
-import time
 from collections import Counter
 from types import SimpleNamespace
 
 import pytest
 from fakes.memory_store import MemoryStore
-from prometheus_client import CollectorRegistry, generate_latest
-from test_group_run import SHOP, World, named
+from fakes.rigs.rule_groups import SHOP, World, named
+from fakes.rigs.rulers import INTERVAL_NS, MS, RECORD, Rulers, S
+from fakes.waiting import eventually
+from prometheus_client import generate_latest
 
 from loki_py.base.runtime.clock import SystemClock
-from loki_py.config.ruler_schema import RulerConfig
 from loki_py.errors import LimitExceeded, Unavailable
 from loki_py.ruler import service as services
 from loki_py.ruler.alert_store import (
@@ -25,47 +25,10 @@ from loki_py.ruler.alerts import AlertState
 from loki_py.ruler.catalog import RuleCatalog
 from loki_py.ruler.group_run import GroupRun
 from loki_py.ruler.group_task import last_due_ns, offset_ns_of
-from loki_py.ruler.groups import Rule, RuleGroup
-from loki_py.ruler.metrics import GroupMetrics
-from loki_py.ruler.service import IDLE_POLLS, Peers, Ruler
-from loki_py.ruler.store import RuleStore
+from loki_py.ruler.groups import Rule
+from loki_py.ruler.service import IDLE_POLLS, Peers
 
-MS = 1_000_000
-S = 1_000 * MS
-INTERVAL_NS = 50 * MS
-RECORD = Rule(record="a:b", expr="vector(1)")
 ALERT = Rule(alert="A", expr="vector(1)")
-
-
-class Rulers:
-    """Any number of rulers that share the same rule groups."""
-
-    def __init__(self, objects):
-        self.objects = objects
-        self.groups = RuleStore(objects)
-        self.running, self.folder = [], None
-
-    async def start(self, world, *, owns=None, poll_ns=10 * MS, webhooks=None):
-        registry = CollectorRegistry()
-        config = RulerConfig(
-            evaluation_ns=INTERVAL_NS,
-            resend_ns=S,
-            poll_ns=poll_ns,
-            disabled_tenants="off",
-            webhooks=webhooks or {},
-        )
-        context, metrics = world.context(config, SystemClock()), GroupMetrics(registry)
-        groups = RuleStore(self.objects, self.folder)
-        ruler = Ruler(groups, self.objects, context, metrics, owns)
-        ruler.webhooks = context.webhooks
-        ruler.registry = registry
-        self.running.append(ruler)
-        await ruler.start()
-        return ruler
-
-    def put(self, *rules, name="g", tenant="t", interval_ns=0):
-        group = RuleGroup(name, interval_ns, rules=rules)
-        self.groups.put(tenant, "ns", group, now_ns=time.time_ns())
 
 
 @pytest.fixture
@@ -87,12 +50,6 @@ def exposed(ruler):
     return generate_latest(ruler.registry).decode()
 
 
-async def until(condition):
-    async with asyncio.timeout(10):
-        while not condition():  # noqa: ASYNC110  # the ruler has no event for everything
-            await asyncio.sleep(0.002)
-
-
 def metric(ruler, name):
     return sum(
         sample.value
@@ -105,7 +62,7 @@ def metric(ruler, name):
 async def test_evaluation_offset_is_derived_from_the_group_name(rulers, world):
     rulers.put(RECORD)
     await rulers.start(world)
-    await until(lambda: len(world.samples) >= 3)
+    await eventually(lambda: len(world.samples) >= 3)
 
     offset_ns = offset_ns_of("t", "ns", "g", interval_ns=INTERVAL_NS)
     assert {at_ns % INTERVAL_NS for at_ns, _ in world.samples} == {offset_ns}
@@ -115,15 +72,15 @@ async def test_evaluation_offset_is_derived_from_the_group_name(rulers, world):
 async def test_added_changed_and_deleted_groups_are_picked_up(rulers, world):
     ruler = await rulers.start(world)
     rulers.put(RECORD)
-    await until(lambda: world.samples)
+    await eventually(lambda: world.samples)
     assert [run.group.name for run in ruler.runs("t")] == ["g"]
 
     rulers.put(Rule(record="c", expr="vector(1)"))
-    await until(lambda: named("c", SHOP) in world.samples[-1][1])
+    await eventually(lambda: named("c", SHOP) in world.samples[-1][1])
     assert any(data.get(named("a:b", SHOP), 1) is None for _, data in world.samples)
 
     rulers.groups.delete("t", "ns", "g")
-    await until(lambda: world.samples[-1][1] == {named("c", SHOP): None})
+    await eventually(lambda: world.samples[-1][1] == {named("c", SHOP): None})
     assert ruler.runs("t") == []
     assert metric(ruler, "rule_evaluations_total") == 0
 
@@ -135,7 +92,7 @@ async def test_rule_change_in_this_process_is_applied_without_waiting_for_a_poll
     rulers.put(RECORD)
     ruler.changed()
 
-    await until(lambda: world.samples)
+    await eventually(lambda: world.samples)
 
 
 @pytest.mark.parametrize("tenants", [1, 3, 14, 200])
@@ -146,7 +103,7 @@ async def test_tenant_without_rules_causes_few_object_store_listings(
     for number in range(tenants):
         rulers.objects.put(f"empty{number}/x", b"")
     ruler = await rulers.start(world, poll_ns=3600 * S)
-    await until(lambda: ruler._stored)
+    await eventually(lambda: ruler._stored)
     await ruler.stop()
     groups, listings = ruler._groups, []
     listed = groups.tenants
@@ -163,14 +120,14 @@ async def test_tenant_with_rules_is_checked_in_each_poll(rulers, world, monkeypa
     rulers.objects.put("empty/x", b"")
     rulers.put(RECORD)
     ruler = await rulers.start(world)
-    await until(lambda: world.samples)
+    await eventually(lambda: world.samples)
 
     counted = Counter()
     groups = ruler._groups.groups
     monkeypatch.setattr(
         ruler._groups, "groups", lambda name: (counted.update([name]), groups(name))[1]
     )
-    await until(lambda: counted["empty"] == 2)
+    await eventually(lambda: counted["empty"] == 2)
     assert counted["t"] >= IDLE_POLLS - 1
 
 
@@ -192,7 +149,7 @@ async def test_rules_start_while_later_tenants_are_listed_concurrently(
     monkeypatch.setattr(rulers.objects, "list", slow)
     await rulers.start(world)
 
-    await until(lambda: world.samples and len(waiting) == 2)
+    await eventually(lambda: world.samples and len(waiting) == 2)
     release.set()
     assert waiting == {"z1/rules/", "z2/rules/"}
 
@@ -211,19 +168,19 @@ async def test_one_ruler_polls_for_all_unless_they_cannot_hear_it(
             ruler.changed(tenant)
 
     polling.peers = other.peers = Peers(notify, lambda: can_hear)
-    await until(lambda: other.runs("t") and polling._polls > 1)
+    await eventually(lambda: other.runs("t") and polling._polls > 1)
     groups = other._groups.groups
     monkeypatch.setattr(
         other._groups, "groups", lambda name: listings.append(name) or groups(name)
     )
 
     rulers.put(RECORD, name="unannounced")
-    await until(lambda: len(other.runs("t")) == 2 and polling._polls > 20)
+    await eventually(lambda: len(other.runs("t")) == 2 and polling._polls > 20)
     assert listings == ["t"]
 
     can_hear = False
     rulers.put(RECORD, name="without etcd")
-    await until(lambda: len(other.runs("t")) == 3)
+    await eventually(lambda: len(other.runs("t")) == 3)
 
 
 async def test_failed_read_is_retried_before_the_next_poll(rulers, world, monkeypatch):
@@ -241,17 +198,17 @@ async def test_failed_read_is_retried_before_the_next_poll(rulers, world, monkey
     monkeypatch.setattr(ruler._groups, "groups", failing)
     ruler.changed("t")
 
-    await until(lambda: world.samples)
+    await eventually(lambda: world.samples)
 
 
 async def test_tenant_state_is_released_when_its_rules_are_deleted(rulers, world):
     rulers.put(RECORD)
     ruler = await rulers.start(world)
-    await until(lambda: world.samples)
+    await eventually(lambda: world.samples)
     assert "loki_ruler_config_last_reload_successful" in exposed(ruler)
 
     rulers.groups.delete("t", "ns", "g")
-    await until(lambda: world.forgotten == ["t"])
+    await eventually(lambda: world.forgotten == ["t"])
 
     assert 'user="t"' not in exposed(ruler)
     assert world.released == ["t"]
@@ -260,7 +217,7 @@ async def test_tenant_state_is_released_when_its_rules_are_deleted(rulers, world
 async def test_group_that_moves_to_another_ruler_leaves_no_metrics(rulers, world):
     rulers.put(RECORD)
     ruler = await rulers.start(world, owns=lambda _: len(world.samples) < 2)
-    await until(lambda: world.forgotten == ["t"])
+    await eventually(lambda: world.forgotten == ["t"])
 
     assert "rule_group=" not in exposed(ruler)
 
@@ -269,7 +226,7 @@ async def test_disabled_tenant_is_not_evaluated(rulers, world):
     rulers.put(RECORD, tenant="off")
     rulers.put(RECORD)
     ruler = await rulers.start(world)
-    await until(lambda: world.samples)
+    await eventually(lambda: world.samples)
 
     assert ruler.runs("off") == []
 
@@ -287,9 +244,9 @@ async def test_slow_group_delays_no_other_and_counts_missed_iterations(rulers, w
     rulers.put(Rule(record="slow", expr="vector(9)"), name="slow")
     rulers.put(RECORD)
     ruler = await rulers.start(world)
-    await until(lambda: len(world.samples) >= 5)
+    await eventually(lambda: len(world.samples) >= 5)
     slow.set()
-    await until(lambda: metric(ruler, "rule_group_iterations_missed_total") >= 2)
+    await eventually(lambda: metric(ruler, "rule_group_iterations_missed_total") >= 2)
 
 
 async def test_alert_state_stays_in_one_stored_object_across_group_changes(
@@ -299,13 +256,13 @@ async def test_alert_state_stays_in_one_stored_object_across_group_changes(
     ruler = await rulers.start(world)
     for number in range(3):
         count = len(world.samples)
-        await until(lambda count=count: len(world.samples) > count + 1)
+        await eventually(lambda count=count: len(world.samples) > count + 1)
         rulers.put(ALERT, Rule(record=f"r{number}", expr="vector(1)"))
-        await until(lambda: len(ruler.runs("t")[0].rules) == 2)
+        await eventually(lambda: len(ruler.runs("t")[0].rules) == 2)
     rulers.put(RECORD)
-    await until(lambda: len(ruler.runs("t")[0].rules) == 1)
+    await eventually(lambda: len(ruler.runs("t")[0].rules) == 1)
     count = len(world.samples)
-    await until(lambda: len(world.samples) > count + 1)
+    await eventually(lambda: len(world.samples) > count + 1)
 
     [key] = rulers.objects.list("t/alerts/")
     assert b"alertname" not in rulers.objects.get(key)
@@ -321,11 +278,11 @@ async def test_crashed_group_is_restarted(rulers, world, monkeypatch):
 
     rulers.put(ALERT)
     await rulers.start(world)
-    await until(lambda: list(rulers.objects.list("t/alerts/")))
+    await eventually(lambda: list(rulers.objects.list("t/alerts/")))
     monkeypatch.setattr(GroupRun, "restore", restore)
     other = World()
     await rulers.start(other)
-    await until(lambda: other.samples)
+    await eventually(lambda: other.samples)
     assert len(broken) == 1
 
 
@@ -333,14 +290,14 @@ async def test_new_ruler_process_restores_the_alerts_of_a_killed_ruler(rulers, w
     """The first process is killed, so it has no graceful shutdown."""
     rulers.put(ALERT)
     first = await rulers.start(world)
-    await until(lambda: list(rulers.objects.list("t/alerts/")))
+    await eventually(lambda: list(rulers.objects.list("t/alerts/")))
     [before] = first.runs("t")[0].rules[0].alerts.values()
     for task in (first._task, *(each._task for each in first._tasks.values())):
         task.cancel()
 
     nothing = World()
     second = await rulers.start(nothing)
-    await until(lambda: nothing.notifications)
+    await eventually(lambda: nothing.notifications)
     [alert] = second.runs("t")[0].rules[0].alerts.values()
     assert alert.state is AlertState.RESOLVED
     assert (alert.labels, alert.active_ns) == (before.labels, before.active_ns)
@@ -351,7 +308,7 @@ async def test_ruler_stopped_before_loading_alerts_does_not_overwrite_them(
 ):
     rulers.put(ALERT)
     first = await rulers.start(world, owns=lambda _: True)
-    await until(lambda: world.notifications)
+    await eventually(lambda: world.notifications)
     await rulers.running.pop().stop()
     [before] = stored = list(rulers.objects.list("t/alerts/"))
 
@@ -359,7 +316,7 @@ async def test_ruler_stopped_before_loading_alerts_does_not_overwrite_them(
     with monkeypatch.context() as patch:
         patch.setattr(AlertStore, "read", lambda _: read.wait(10))
         short = await rulers.start(World(), owns=lambda _: True)
-        await until(lambda: short.runs("t"))
+        await eventually(lambda: short.runs("t"))
         await rulers.running.pop().stop()
         read.set()
     assert first.runs("t")
@@ -374,12 +331,12 @@ async def test_moved_group_keeps_its_alerts_on_the_new_ruler(rulers, world):
     other.found = world.found
     first = await rulers.start(world, owns=lambda place: owners[place[0]] == 0)
     second = await rulers.start(other, owns=lambda place: owners[place[0]] == 1)
-    await until(lambda: world.notifications)
+    await eventually(lambda: world.notifications)
     assert second.runs("t") == []
 
     owners["t"] = 1
-    await until(lambda: other.samples)
-    await until(lambda: not first.runs("t"))
+    await eventually(lambda: other.samples)
+    await eventually(lambda: not first.runs("t"))
     [before], [after] = (
         world.notifications[:1],
         second.runs("t")[0].rules[0].alerts.values(),
@@ -393,16 +350,16 @@ async def test_group_stays_on_its_ruler_while_ownership_is_unknown(rulers, world
     owned = [True]
     rulers.put(RECORD)
     ruler = await rulers.start(world, owns=lambda _: owned[0])
-    await until(lambda: world.samples)
+    await eventually(lambda: world.samples)
     [run] = ruler.runs("t")
     owned[0] = None
     count = len(world.samples)
-    await until(lambda: len(world.samples) > count + 2)
+    await eventually(lambda: len(world.samples) > count + 2)
     assert ruler.runs("t") == [run]
 
     other = World()
     unassigned = await rulers.start(other, owns=lambda _: None)
-    await until(lambda: len(world.samples) > count + 4)
+    await eventually(lambda: len(world.samples) > count + 4)
     assert unassigned.runs("t") == []
 
 
@@ -467,7 +424,7 @@ def test_alerts_of_an_idle_tenant_leave_the_cache(monkeypatch):
 async def test_evaluation_continues_while_the_store_is_down(rulers, world, monkeypatch):
     rulers.put(RECORD)
     ruler = await rulers.start(world)
-    await until(lambda: world.samples)
+    await eventually(lambda: world.samples)
 
     def away(_):
         raise Unavailable("the store is away")
@@ -475,7 +432,7 @@ async def test_evaluation_continues_while_the_store_is_down(rulers, world, monke
     monkeypatch.setattr(rulers.objects, "list", away)
     monkeypatch.setattr(rulers.objects, "folders", away)
     count = len(world.samples)
-    await until(lambda: len(world.samples) > count + 2)
+    await eventually(lambda: len(world.samples) > count + 2)
     assert len(ruler.runs("t")) == 1
 
 

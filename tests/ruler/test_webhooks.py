@@ -7,9 +7,10 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 from fakes.http_receiver import HttpReceiver
 from fakes.memory_store import MemoryStore
+from fakes.rigs.rule_groups import SHOP, World
+from fakes.rigs.rulers import RECORD, Rulers, S
+from fakes.waiting import eventually
 from pydantic import ValidationError
-from test_group_run import SHOP, World
-from test_ruler_service import RECORD, Rulers, S, until
 
 from loki_py.client.connection import RequestFailed
 from loki_py.config.ruler_schema import WebhookConfig
@@ -45,10 +46,10 @@ class Setup:
 
     async def evaluations(self, count=4):
         wanted = len(self.world.samples) + count
-        await until(lambda: len(self.world.samples) >= wanted)
+        await eventually(lambda: len(self.world.samples) >= wanted)
 
     async def messages(self, count):
-        await until(lambda: len(self.receiver.bodies()) >= count)
+        await eventually(lambda: len(self.receiver.bodies()) >= count)
         return [*map(json.loads, self.receiver.bodies())]
 
     async def statuses(self, count):
@@ -121,7 +122,7 @@ async def test_alert_that_ended_during_an_outage_is_sent_after_a_restart(setup, 
     await setup.evaluations()
     setup.world.found[EXPR] = []
     await setup.evaluations()
-    await until(lambda: setup.rulers.running[0].webhooks.failing == {"team"})
+    await eventually(lambda: setup.rulers.running[0].webhooks.failing == {"team"})
     await setup.stop()
     setup.receiver.refuses = lambda _: False
 
@@ -169,7 +170,7 @@ async def test_message_is_firing_while_any_alert_of_its_name_is(
 async def test_retry_lacks_the_lines_that_were_deleted_meanwhile(setup):
     setup.receiver.refuses = lambda body: b"two" in body
     await setup.start()
-    await until(lambda: setup.rulers.running[0].webhooks.failing)
+    await eventually(lambda: setup.rulers.running[0].webhooks.failing)
 
     setup.world.lines = ["one"]
 
@@ -184,7 +185,7 @@ async def fire_and_remove_while_stopped(setup):
 
 
 async def final_statuses(setup):
-    await until(
+    await eventually(
         lambda: not any(setup.rulers.objects.list(alerts_prefix("t", "ns", "g")))
     )
     return [each["status"] for each in await setup.messages(1)]
@@ -213,10 +214,10 @@ async def test_resolution_of_a_removed_group_outlasts_an_outage(setup, monkeypat
     await setup.statuses(1)
     setup.receiver.refuses = lambda _: True
     setup.rulers.groups.delete("t", "ns", "g")
-    await until(lambda: setup.world.forgotten)
+    await eventually(lambda: setup.world.forgotten)
 
     monkeypatch.setattr(group_task, "DELETED_SEND_S", 10)
-    await until(lambda: setup.rulers.running[0].webhooks.failing)
+    await eventually(lambda: setup.rulers.running[0].webhooks.failing)
     setup.receiver.refuses = lambda _: False
 
     assert (await final_statuses(setup))[:2] == ["firing", "resolved"]
@@ -326,7 +327,7 @@ async def test_alerts_that_are_refused_together_are_sent_in_parts(setup, bytes_m
         bodies = map(json.loads, setup.receiver.bodies())
         return [each["labels"]["app"] for body in bodies for each in body["alerts"]]
 
-    await until(lambda: len(sent()) >= len(apps))
+    await eventually(lambda: len(sent()) >= len(apps))
     await setup.evaluations()
 
     assert sorted(sent()) == apps

@@ -5,10 +5,11 @@ import random
 import shutil
 
 import pytest
-from e2e.harness import Api, until
+from e2e.harness import Api
 from fakes.fault_proxy import FaultProxy
 from fakes.memcached_server import MemcachedServer
 from fakes.s3_servers import RcloneServer
+from fakes.waiting import until
 
 from bench.support.server import Server
 from launcher.ports import free_port

@@ -5,10 +5,10 @@ import tracemalloc
 
 import pytest
 from fakes.memory_store import MemoryStore
+from fakes.rigs.store_contract import BAD_KEYS
 from hypothesis import given
 from hypothesis import strategies as st
 from prometheus_client import CollectorRegistry
-from test_object_store import BAD_KEYS
 
 from loki_py.config.storage_schema import BackoffConfig, S3Config
 from loki_py.errors import ObjectNotFound, TruncatedData

@@ -10,8 +10,7 @@ from fakes.azurite_server import ACCOUNT, AzuriteServer, shared_access_signature
 from fakes.fault_proxy import FaultProxy
 from fakes.gcs_server import GcsServer
 from fakes.http_receiver import HttpReceiver
-from prometheus_client import CollectorRegistry
-from test_object_store import (  # noqa: F401
+from fakes.rigs.store_contract import (  # noqa: F401
     test_deleted_object_is_gone_and_may_be_deleted_again,
     test_folder_listing_returns_each_direct_subfolder_once,
     test_list_is_ascending_and_exact_for_any_prefix,
@@ -22,6 +21,7 @@ from test_object_store import (  # noqa: F401
     test_putting_the_same_bytes_again_is_harmless,
     test_random_access_reads_ranges,
 )
+from prometheus_client import CollectorRegistry
 
 from launcher.ports import free_port
 from loki_py.config.loader import parse_config

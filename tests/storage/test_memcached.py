@@ -2,14 +2,14 @@
 
 import contextlib
 import socket
-import time
-from concurrent import futures
 from unittest.mock import Mock
 
 import pytest
 from fakes.fault_proxy import FaultProxy
 from fakes.memcached_server import MemcachedServer
 from fakes.memory_store import MemoryStore
+from fakes.rigs.remote_caches import DATA, KEYS, PROBE_NS, reads_are_right
+from fakes.waiting import until
 from prometheus_client import CollectorRegistry
 from pymemcache import Client
 
@@ -23,10 +23,6 @@ from loki_py.storage.cache_remote import Breaker, RemoteCache
 from loki_py.storage.caching import CachingStore
 
 pytestmark = pytest.mark.slow
-
-DATA = bytes(range(251)) * 4000  # 8 cache pages
-KEYS = [cache_key(object_key=f"t/packs/{number}", what="0") for number in range(40)]
-PROBE_NS = 50_000_000
 
 
 @pytest.fixture
@@ -42,20 +38,6 @@ def proxy(server):
     between = FaultProxy(server.port)
     yield between
     between.stop()
-
-
-@pytest.fixture
-def waits(monkeypatch):
-    """Record the timeout of every wait for a server."""
-    timeouts = []
-
-    def wait(calls, timeout_s):
-        if calls:
-            timeouts.append(timeout_s)
-        return futures.wait(calls, timeout_s)
-
-    monkeypatch.setattr("loki_py.storage.cache_remote.wait", wait)
-    return timeouts
 
 
 def fail_to_resolve(*_args, **_kwargs):
@@ -81,40 +63,19 @@ def cache_at(*ports, **settings):
         cache.close()
 
 
-def eventually(check, *, within_s=10):
-    """Poll until `check` returns true."""
-    deadline_s = time.monotonic() + within_s
-    while not check():
-        assert time.monotonic() < deadline_s, "did not happen"
-        time.sleep(0.01)
-
-
-def reads_are_right(cache, *, rounds=3):
-    """Repeatedly read an object through the cache, whole and by ranges."""
-    store = MemoryStore()
-    store.put("t/packs/1", DATA)
-    cached = CachingStore(store, cache, cache.test_metrics)
-    for _ in range(rounds):
-        assert cached.get("t/packs/1") == DATA
-        file = cached.open_input("t/packs/1")
-        assert file.size() == len(DATA)
-        assert file.read_at(300_000, 100_000) == DATA[100_000:400_000]
-        assert file.read_at(10, len(DATA) - 10) == DATA[-10:]
-
-
 def test_values_are_spread_over_several_servers_and_read_back(server):
     other = MemcachedServer()
     other.start()
     values = {key: encode_value(key, key * 1000) for key in KEYS}
     with cache_at(server.port, other.port, timeout="1m") as cache:
         cache.put_many(values)
-        eventually(lambda: cache.get_many(KEYS) == values)
+        until(lambda: cache.get_many(KEYS) == values)
         for port in (server.port, other.port):
             client = Client(("127.0.0.1", port))
             assert client.stats()[b"curr_items"] > 5
             client.close()
         cache.forget(KEYS[:3])
-        eventually(lambda: set(cache.get_many(KEYS)) == set(KEYS[3:]))
+        until(lambda: set(cache.get_many(KEYS)) == set(KEYS[3:]))
     other.kill()
 
 
@@ -132,14 +93,14 @@ def test_servers_are_discovered_through_dns(server, settings):
             cache.put_many({KEYS[0]: b"x"})
             return cache.get_many(KEYS[:1]) == {KEYS[0]: b"x"}
 
-        eventually(works)
+        until(works)
 
 
 def test_known_servers_stay_in_use_while_dns_lookups_fail(server, monkeypatch):
     settings = {"addresses": f"dns+127.0.0.1:{server.port}", "update_interval": "1ns"}
     with cache_at(timeout="1m", **settings) as cache:
         cache.put_many({KEYS[0]: b"x"})
-        eventually(lambda: cache.get_many(KEYS[:1]))
+        until(lambda: cache.get_many(KEYS[:1]))
 
         monkeypatch.setattr(cache_memcached, "_all_of", fail_to_resolve)
         assert cache.get_many(KEYS[:1]) == {KEYS[0]: b"x"}
@@ -151,7 +112,7 @@ def test_reads_are_correct_and_hit_memcached(server):
 
         hits = {"name": "chunks"}
         sample_of = cache.test_registry.get_sample_value
-        eventually(lambda: sample_of("loki_cache_hits", hits) > 0)
+        until(lambda: sample_of("loki_cache_hits", hits) > 0)
 
 
 def test_value_too_large_is_not_sent(server, monkeypatch):
@@ -224,7 +185,7 @@ def test_cache_is_used_again_when_the_server_is_back(server):
             cache.put_many({KEYS[0]: b"x"})
             return cache.get_many(KEYS[:1]) == {KEYS[0]: b"x"}
 
-        eventually(works)
+        until(works)
         assert not cache.is_open
 
 
@@ -243,7 +204,7 @@ def test_failed_server_loses_only_its_own_values(server, fail):
     values = {key: encode_value(key, key * 1000) for key in KEYS}
     with cache_at(server.port, other.port, timeout="500ms") as cache:
         cache.put_many(values)
-        eventually(lambda: cache.get_many(KEYS) == values)
+        until(lambda: cache.get_many(KEYS) == values)
         names = [key.hex() for key in KEYS]
         client = Client(("127.0.0.1", other.port))
         surviving = {bytes.fromhex(name) for name in client.get_many(names)}
@@ -264,12 +225,12 @@ def test_restarted_server_is_used_at_once(server):
     with cache_at(server.port, timeout="1m") as cache:
         for key in KEYS:
             cache.put_many({key: b"x"})
-        eventually(lambda: len(cache.get_many(KEYS)) == len(KEYS))
+        until(lambda: len(cache.get_many(KEYS)) == len(KEYS))
         server.kill()
         server.start()
 
         cache.put_many({KEYS[0]: b"y"})
-        eventually(lambda: cache.get_many(KEYS[:1]) == {KEYS[0]: b"y"})
+        until(lambda: cache.get_many(KEYS[:1]) == {KEYS[0]: b"y"})
         requests = "loki_memcache_request_duration_seconds_count"
         for method in ("Memcache.GetMulti", "Memcache.PutMulti"):
             labels = {"method": method, "status_code": "500"}
@@ -283,7 +244,7 @@ def test_large_writes_succeed_even_if_they_take_longer_than_the_timeout(server, 
         cache.put_many(values)
         client = Client(("127.0.0.1", server.port), default_noreply=False)
         names = [key.hex() for key in values]
-        eventually(lambda: len(client.get_many(names)) == len(values))
+        until(lambda: len(client.get_many(names)) == len(values))
         client.close()
         assert not cache.is_open
 
@@ -340,7 +301,7 @@ def test_value_of_another_tenant_is_refused(server):
             ]
 
         cached.get("a/packs/1")
-        eventually(lambda: len(client.get_many(names("a"))) == len(names("a")))
+        until(lambda: len(client.get_many(names("a"))) == len(names("a")))
         stored = client.get_many(names("a"))
         for theirs, ours in zip(names("a"), names("b"), strict=True):
             client.set(ours, stored[theirs])

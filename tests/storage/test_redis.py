@@ -7,8 +7,9 @@ import redis
 from fakes.certificates import Authority
 from fakes.fault_proxy import FaultProxy
 from fakes.redis_server import RedisServer
+from fakes.rigs.remote_caches import KEYS, PROBE_NS, reads_are_right
+from fakes.waiting import until
 from prometheus_client import CollectorRegistry
-from test_memcached import KEYS, PROBE_NS, eventually, reads_are_right, waits  # noqa: F401
 
 from launcher.ports import free_port
 from loki_py.app.environment import SYSTEM
@@ -63,12 +64,12 @@ def test_values_are_stored_with_an_expiry_and_forgotten(start):
     server = start()
     with cache_at(server.address, db=3, expiration="0s") as cache:
         cache.put_many(VALUES)
-        eventually(lambda: cache.get_many(KEYS) == VALUES)
+        until(lambda: cache.get_many(KEYS) == VALUES)
         with redis.Redis("127.0.0.1", server.port, db=3) as client:
             assert 3_500 < client.ttl(KEYS[0].hex()) <= 3_600
 
         cache.forget(KEYS[1:])
-        eventually(lambda: list(cache.get_many(KEYS)) == KEYS[:1])
+        until(lambda: list(cache.get_many(KEYS)) == KEYS[:1])
 
 
 def test_corrupt_values_are_misses(start):
@@ -78,7 +79,7 @@ def test_corrupt_values_are_misses(start):
         redis.Redis("127.0.0.1", server.port) as own,
     ):
         reads_are_right(cache)
-        eventually(lambda: own.dbsize() == 9)
+        until(lambda: own.dbsize() == 9)
         for name in own.scan_iter():
             own.setrange(name, 30, b"\xfe\xfd")
 
@@ -92,23 +93,23 @@ def test_reads_succeed_without_a_server():
         assert cache.is_open
 
 
-def test_frozen_server_opens_the_breaker_until_it_is_back(start, waits):  # noqa: F811
+def test_frozen_server_opens_the_breaker_until_it_is_back(start, waits):
     server = start()
     with cache_at(server.address, timeout="100ms") as cache:
-        eventually(lambda: holds_values(cache))
+        until(lambda: holds_values(cache))
         server.pause()
         reads_are_right(cache)
         assert cache.is_open
         assert set(waits) == {0.1}
 
         server.resume()
-        eventually(lambda: holds_values(cache))
+        until(lambda: holds_values(cache))
 
 
 def test_restarted_server_is_used_at_once(start):
     server = start()
     with cache_at(server.address, timeout="10s") as cache:
-        eventually(lambda: holds_values(cache))
+        until(lambda: holds_values(cache))
         server.kill()
         server.start()
         with redis.Redis("127.0.0.1", server.port) as client:
@@ -123,7 +124,7 @@ def test_full_server_still_serves_reads(start):
         cache_at(server.address) as cache,
         redis.Redis("127.0.0.1", server.port) as own,
     ):
-        eventually(lambda: holds_values(cache))
+        until(lambda: holds_values(cache))
         own.config_set("maxmemory", 1)
 
         reads_are_right(cache)
@@ -143,7 +144,7 @@ def test_user_and_password_are_sent_over_tls(start, tmp_path):
     )
     keys = {"username": "loki", "password": "word", "tls_enabled": True}
     with cache_at(server.address, **keys, tls_insecure_skip_verify=True) as cache:
-        eventually(lambda: holds_values(cache))
+        until(lambda: holds_values(cache))
     with cache_at(server.address, **keys) as doubting:
         assert doubting.get_many(KEYS) == {}
 
@@ -153,7 +154,7 @@ def test_master_is_found_through_a_sentinel(start):
     watch = f"sentinel monitor logs 127.0.0.1 {master.port} 1"
     sentinel = start(watch, is_sentinel=True)
     with cache_at(sentinel.address, master_name="logs") as cache:
-        eventually(lambda: holds_values(cache))
+        until(lambda: holds_values(cache))
 
     with redis.Redis("127.0.0.1", master.port) as client:
         assert client.dbsize() == len(KEYS)
@@ -170,15 +171,15 @@ def test_cluster_is_found_from_any_of_its_nodes(start):
         second.execute_command("CLUSTER", "ADDSLOTSRANGE", 8_192, 16_383)
         first.execute_command("CLUSTER", "MEET", "127.0.0.1", nodes[1].port, buses[1])
         for each in (first, second):
-            eventually(lambda c=each: c.cluster("INFO")["cluster_state"] == "ok")
+            until(lambda c=each: c.cluster("INFO")["cluster_state"] == "ok")
 
         with cache_at(nodes[0].address) as cache:
             cache.put_many(VALUES)
-            eventually(lambda: cache.get_many(KEYS) == VALUES)
+            until(lambda: cache.get_many(KEYS) == VALUES)
         assert 0 < first.dbsize() < len(KEYS)
         with cache_at(f"{nodes[1].address}, {nodes[0].address}") as cache:
             cache.forget(KEYS[1:])
-            eventually(lambda: list(cache.get_many(KEYS)) == KEYS[:1])
+            until(lambda: list(cache.get_many(KEYS)) == KEYS[:1])
 
 
 def test_cluster_is_found_again_after_all_its_nodes_have_moved(start):
@@ -193,12 +194,12 @@ def test_cluster_is_found_again_after_all_its_nodes_have_moved(start):
     with contextlib.ExitStack() as stack:
         stack.callback((service := FaultProxy(old.port)).stop)
         cache = stack.enter_context(cache_at(f"127.0.0.1:{service.port}"))
-        eventually(lambda: holds_values(cache))
+        until(lambda: holds_values(cache))
 
         old.kill()
         service.target_port = new.port
 
-        eventually(lambda: holds_values(cache))
+        until(lambda: holds_values(cache))
 
 
 def test_process_starts_without_the_cache_if_its_library_is_missing(monkeypatch):

@@ -5,9 +5,7 @@ import os
 
 import pytest
 from fakes.memory_store import MemoryStore
-from fakes.s3_servers import MotoServer, OldServer, RcloneServer
-from prometheus_client import CollectorRegistry
-from test_object_store import (  # noqa: F401
+from fakes.rigs.store_contract import (  # noqa: F401
     test_deleted_object_is_gone_and_may_be_deleted_again,
     test_folder_listing_returns_each_direct_subfolder_once,
     test_list_is_ascending_and_exact_for_any_prefix,
@@ -18,6 +16,8 @@ from test_object_store import (  # noqa: F401
     test_putting_the_same_bytes_again_is_harmless,
     test_random_access_reads_ranges,
 )
+from fakes.s3_servers import MotoServer, OldServer, RcloneServer
+from prometheus_client import CollectorRegistry
 
 from loki_py.storage import s3
 from loki_py.storage.cache import CacheMetrics, EmbeddedCache

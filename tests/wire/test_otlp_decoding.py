@@ -6,14 +6,13 @@ import json
 import random
 import zlib
 
-import lz4_frames
-import push_bodies
 import pytest
 import zstandard
 from google.protobuf import json_format
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
     ExportLogsServiceRequest,
 )
+from wire import lz4_frames, push_bodies
 
 from loki_py.config.limits import Limits
 from loki_py.errors import BodyTooLarge, RequestRejected

@@ -5,12 +5,12 @@ import functools
 import json
 import operator
 
-import push_bodies
 import pytest
 from google.protobuf import json_format
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
     ExportLogsServiceRequest,
 )
+from wire import push_bodies
 
 from loki_py.config.otlp import OtlpRules
 from loki_py.errors import ValidationFailed

@@ -8,7 +8,7 @@ import cramjam
 import pytest
 import zstandard
 from fakes.identity_provider import running_store
-from push_bodies import field, varint
+from wire.push_bodies import field, varint
 
 from loki_py.errors import ValidationFailed
 from loki_py.wire.push import PushDecoder

@@ -6,9 +6,9 @@ import tracemalloc
 import zlib
 
 import cramjam
-import push_bodies
 import pytest
 import zstandard
+from wire import push_bodies
 
 from loki_py.errors import BodyTooLarge, RequestRejected, ValidationFailed
 from loki_py.model.labels import LabelSet

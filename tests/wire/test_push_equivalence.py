@@ -1,8 +1,8 @@
 """A push decodes to the same entries from JSON as from protobuf."""
 
-import push_bodies
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from wire import push_bodies
 
 from loki_py.model.labels import LabelSet
 from loki_py.wire.push import PushDecoder

@@ -5,7 +5,7 @@ import json
 import string
 
 import pytest
-from test_changes import END, NOW, findings, line, sampled, traffic
+from fakes.rigs.insights import END, NOW, findings, line, sampled, traffic
 
 from loki_py.analysis.insights.error_texts import ERRORS_MAX
 from loki_py.analysis.insights.patterns import top_patterns

@@ -4,8 +4,9 @@ import asyncio
 
 import numpy as np
 import pytest
+from fakes.buckets import Bucket
 from fakes.entry_batches import batch_of
-from querier.test_store_reader import NOW, Bucket, S
+from fakes.rigs.stored_entries import NOW, S
 
 from loki_py.analysis.insights import reservoir, service
 from loki_py.analysis.insights.patterns import top_patterns

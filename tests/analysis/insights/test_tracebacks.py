@@ -4,7 +4,7 @@ import json
 import random
 
 import pytest
-from test_changes import END, NOW, findings, line, sampled, traffic
+from fakes.rigs.insights import END, NOW, findings, line, sampled, traffic
 
 
 def python(last):

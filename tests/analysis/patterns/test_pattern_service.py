@@ -4,77 +4,20 @@ import asyncio
 
 import pytest
 from fakes.entry_batches import batch_of
-from fakes.ingesters import group_of, group_of_all
+from fakes.ingesters import group_of_all
 from fakes.memory_store import MemoryStore
+from fakes.rigs.patterns import ANY, Patterns, Refusing, S, lines
 
 from loki_py.analysis.patterns import service as service_module
 from loki_py.analysis.patterns import table as table_module
-from loki_py.analysis.patterns.querier import OneInstance, PatternQuerier
-from loki_py.analysis.patterns.service import LINES_BURST, PatternService
-from loki_py.analysis.patterns.store import PatternStore, UnstoredCounts
+from loki_py.analysis.patterns.service import LINES_BURST
 from loki_py.analysis.patterns.table import PatternTable
-from loki_py.base.runtime.clock import ManualClock
 from loki_py.errors import RequestRejected, Unavailable
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.pattern_rows import SPAN_NS
 
-S = 1_000_000_000
 API = LabelSet.of({"app": "api"})
-ANY = (Matcher("app", MatchType.REGEXP, ".+"),)
-
-
-class Refusing(MemoryStore):
-    """A store whose puts fail while `refuses` is set."""
-
-    refuses = True
-
-    def put(self, key, source):
-        if self.refuses:
-            raise Unavailable("no")
-        super().put(key, source)
-
-
-class Patterns:
-    """A pattern service and its store, with helpers to push and query."""
-
-    def __init__(
-        self,
-        objects=None,
-        *,
-        disk=None,
-        writer="i-1",
-    ):
-        self.objects = MemoryStore() if objects is None else objects
-        self.disk = MemoryStore() if disk is None else disk
-        self.clock = ManualClock(1_000 * S)
-        self.store = PatternStore(self.objects)
-        self.left_out = []
-        self.service = PatternService(
-            self.clock,
-            self.store,
-            UnstoredCounts(self.disk),
-            writer=writer,
-            left_out=self.left_out.append,
-        )
-
-    async def push(self, rows):
-        self.service.offer(group_of("t", batch_of(rows)))
-
-    async def found(
-        self, *, tenant="t", step_ns=10 * S, matchers=ANY, end_ns=1_000 * S
-    ):
-        """Return [(pattern, level, samples)] and the messages about missing data."""
-        querier = PatternQuerier(OneInstance(self.service), self.store)
-        result = await querier.select(
-            tenant, matchers, start_ns=0, end_ns=end_ns, step_ns=step_ns
-        )
-        shown = [(p.pattern, p.level, list(p.samples)) for p in result.patterns]
-        return shown, result.missing
-
-    async def stop(self):
-        await self.service.stop()
-        self.store.close()
 
 
 def found(rows, **options):
@@ -88,13 +31,6 @@ def found(rows, **options):
         return shown
 
     return asyncio.run(run())
-
-
-def lines(count, *, labels=("app", "api"), level="info"):
-    return [
-        (dict([labels]), at * S, f"request {at} took 5ms", {"detected_level": level})
-        for at in range(count)
-    ]
 
 
 def test_lines_are_counted_by_pattern_level_and_ten_second_interval():

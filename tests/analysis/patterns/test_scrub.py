@@ -4,7 +4,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 from fakes.memory_store import MemoryStore
-from test_pattern_service import Patterns, Refusing, S, lines
+from fakes.rigs.patterns import Patterns, Refusing, S, lines
 
 from loki_py.analysis.patterns import store as store_module
 from loki_py.analysis.patterns.scrub import PatternScrubber

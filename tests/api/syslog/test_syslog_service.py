@@ -8,8 +8,9 @@ from types import SimpleNamespace
 
 import pytest
 import uvloop
-from app.test_several_tenants import NOW_NS, Store
 from fakes.certificates import Authority
+from fakes.rigs.tenant_process import NOW_NS, Store
+from fakes.waiting import eventually
 from prometheus_client import CollectorRegistry
 
 from launcher.ports import free_port
@@ -81,7 +82,7 @@ class Receiver:
     async def push(self, group, _=None):
         batch = group.rows.entries()
         self.times.update(batch.timestamp_ns.tolist())
-        await until(lambda: not self.is_blocked)
+        await eventually(lambda: not self.is_blocked)
         if not self.outcomes:
             self.lines += batch.line.to_pylist()
             return PushResult()
@@ -102,12 +103,6 @@ class Receiver:
     def dropped(self, reason):
         name = "loki_py_syslog_dropped_messages_total"
         return self.registry.get_sample_value(name, {"reason": reason}) or 0
-
-
-async def until(holds):
-    async with asyncio.timeout(30):
-        while not holds():  # noqa: ASYNC110
-            await asyncio.sleep(0.005)
 
 
 def numbered(count):
@@ -138,11 +133,13 @@ def test_sender_is_slowed_down_while_the_store_is_busy_and_loses_nothing(
             receiver.is_blocked = True
             sending = asyncio.create_task(asyncio.to_thread(receiver.send, data, tls))
             connections = receiver.service._tcp._connections
-            await until(lambda: receiver.times and any(c.is_full for c in connections))
+            await eventually(
+                lambda: receiver.times and any(c.is_full for c in connections)
+            )
             assert not sending.done()
             receiver.is_blocked = False
             await sending
-            await until(lambda: not connections)
+            await eventually(lambda: not connections)
         return receiver.lines
 
     assert uvloop.run(scenario()) == lines  # the server's kind of event loop
@@ -154,7 +151,7 @@ async def test_batch_above_the_burst_is_split_and_waits_for_the_rate_limit():
 
     async with Receiver(limits) as receiver:
         receiver.send(data)
-        await until(lambda: len(receiver.lines) >= len(lines))
+        await eventually(lambda: len(receiver.lines) >= len(lines))
 
     assert receiver.lines == lines
 
@@ -163,7 +160,7 @@ async def test_passing_failures_are_retried_with_the_same_timestamps():
     async with Receiver() as receiver:
         receiver.outcomes = [QuorumNotReached("down"), PER_STREAM_RATE_LIMIT]
         receiver.send(b"a\na\n")
-        await until(lambda: receiver.lines)
+        await eventually(lambda: receiver.lines)
 
     assert (receiver.lines, len(receiver.times)) == (["a", "a"], 2)
 
@@ -172,9 +169,9 @@ async def test_lasting_refusal_is_counted_and_blocks_nothing():
     async with Receiver() as receiver:
         receiver.outcomes = ["stream_limit"]
         receiver.send(b"a\nb\n")
-        await until(lambda: receiver.dropped("refused"))
+        await eventually(lambda: receiver.dropped("refused"))
         receiver.send(b"c")
-        await until(lambda: receiver.lines)
+        await eventually(lambda: receiver.lines)
 
     assert (receiver.lines, receiver.dropped("refused")) == (["c"], 2)
 
@@ -225,7 +222,9 @@ async def test_every_datagram_is_stored_or_counted_as_dropped(monkeypatch):
         with socket.socket(type=socket.SOCK_DGRAM) as sender:
             for _ in range(200):
                 sender.sendto(b"same", receiver.address)
-        await until(lambda: receiver.lines and receiver.dropped("socket_buffer_full"))
+        await eventually(
+            lambda: receiver.lines and receiver.dropped("socket_buffer_full")
+        )
 
     dropped = [*map(receiver.dropped, ("queue_full", "socket_buffer_full"))]
     assert (len(receiver.lines) + sum(dropped), all(dropped)) == (200, True)
@@ -236,11 +235,11 @@ async def test_connection_beyond_the_limit_waits_until_another_is_idle(monkeypat
         with socket.create_connection(receiver.address, timeout=30) as first:
             receiver.send(b"second\n")
             first.sendall(b"first\n")
-            await until(lambda: receiver.lines)
+            await eventually(lambda: receiver.lines)
             assert receiver.lines == ["first"]
 
             monkeypatch.setattr(tcp, "IDLE_S_MIN", 0.2)
-            await until(lambda: receiver.lines == ["first", "second"])
+            await eventually(lambda: receiver.lines == ["first", "second"])
             assert first.recv(1) == b""
 
 
@@ -248,7 +247,7 @@ async def test_stop_stores_what_an_open_connection_has_sent():
     with socket.socket() as sender:
         async with Receiver() as receiver:
             sender.connect(receiver.address)
-            await until(lambda: receiver.service._tcp._connections)
+            await eventually(lambda: receiver.service._tcp._connections)
             sender.sendall(b"whole\nunterminated")
 
     assert receiver.lines == ["whole", "unterminated"]
@@ -279,7 +278,7 @@ async def test_http_and_unexpected_tls_are_not_stored():
     async with Receiver() as receiver:
         for data in (b"POST / HTTP/1.1\r\n\r\n<14>forged\n", b"\x16\x03\x01\n", b"ok"):
             receiver.send(data)
-        await until(lambda: receiver.lines)
+        await eventually(lambda: receiver.lines)
 
     assert receiver.lines == ["ok"]
 
@@ -293,7 +292,7 @@ async def test_mutual_tls_takes_only_senders_with_a_certificate(tmp_path):
             await asyncio.to_thread(receiver.send, b"anonymous\n", tls)
         tls.load_cert_chain(tmp_path / "store.crt", tmp_path / "store.key")
         await asyncio.to_thread(receiver.send, b"known\n", tls)
-        await until(lambda: receiver.lines)
+        await eventually(lambda: receiver.lines)
 
     assert receiver.lines == ["known"]
 

@@ -5,6 +5,7 @@ import pyarrow as pa
 import pytest
 from fakes.attack import assert_cuts_are_noticed
 from fakes.entry_batches import batch_of, entry_rows, rows_of
+from fakes.rigs.block_files import HEADER, SMALL, A, B, encoded
 from fakes.searches import search_for
 from hypothesis import given
 from hypothesis import strategies as st
@@ -27,15 +28,8 @@ from loki_py.errors import (
 from loki_py.model.batch import METADATA_COLUMNS_MAX
 from loki_py.scan.spec import Columns
 
-HEADER = BlockFileHeader("ingester-0", generation=7, segment_max=42)
-A, B = {"app": "a"}, {"app": "b"}
 NO_METADATA = frozenset()
 ALL_TIME = {"start_ns": -(2**63), "end_ns": 2**63}
-
-
-def encoded(batches, **options):
-    ordered = [(tenant, sort_and_deduplicate(b)[0]) for tenant, b in batches]
-    return b"".join(bytes(b) for b in encode_block_file(HEADER, ordered, **options))
 
 
 def opened(data):
@@ -45,15 +39,6 @@ def opened(data):
 def rows_read(file, tenant, columns=Columns(), wanted=None, **time):  # noqa: B008
     parts = file.select(tenant, wanted, **(time or ALL_TIME))
     return [row for part in parts for row in rows_of(file.read(part, columns))]
-
-
-def small_file():
-    rows = [(labels, t, f"{t} {labels}", {"trace": str(t)}) for labels in (A, B)
-            for t in range(6)]  # fmt: skip
-    return encoded([("t1", batch_of(rows)), ("t2", batch_of(rows[:2]))], block_bytes=80)
-
-
-SMALL = small_file()
 
 
 @given(st.lists(entry_rows, max_size=3), st.integers(1, 60))

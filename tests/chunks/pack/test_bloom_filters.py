@@ -10,8 +10,8 @@ import pyarrow as pa
 import pytest
 from fakes.entry_batches import batch_of
 from fakes.packs import released_packs, selection_of, stored_packs
+from fakes.rigs.pack_files import opened, written
 from fakes.searches import prefilter_with
-from test_packs import opened, written
 
 from loki_py.chunks.pack.bloom_filters import (
     ESCAPED,

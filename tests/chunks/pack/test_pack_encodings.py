@@ -7,7 +7,7 @@ import pyarrow.parquet as pq
 import pytest
 from fakes.entry_batches import rows_of
 from fakes.packs import selection_of, stored_packs
-from test_packs import opened, sorted_batch, written
+from fakes.rigs.pack_files import opened, sorted_batch, written
 
 from loki_py.chunks.pack import check as pack_check
 from loki_py.chunks.pack import columns as pack_columns

@@ -6,8 +6,8 @@ import numpy as np
 import pytest
 from fakes.entry_batches import batch_of
 from fakes.packs import released_packs, selection_of
+from fakes.rigs.pack_files import opened, sorted_batch, written
 from fakes.sums import points_of
-from test_packs import opened, sorted_batch, written
 
 from loki_py.base.time_units import HOUR_NS, MINUTE_NS
 from loki_py.chunks.pack import rollup_writer

@@ -9,8 +9,8 @@ import polars as pl
 import pytest
 from fakes.entry_batches import rows_of
 from fakes.packs import released_packs, selection_of, stored_packs
+from fakes.rigs.pack_files import opened, sorted_batch, written
 from fakes.searches import prefilter_with, search_for
-from test_packs import opened, sorted_batch, written
 
 from loki_py.chunks.pack import page_search
 from loki_py.chunks.pack import scan as pack_scan

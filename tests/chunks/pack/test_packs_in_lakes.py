@@ -8,7 +8,7 @@ import polars as pl
 import pyarrow.parquet as pq
 import pytest
 from fakes.entry_batches import batch_of
-from test_packs import opened, rows_read, written
+from fakes.rigs.pack_files import opened, rows_read, written
 
 from loki_py.base.encoding.checksum import crc32c
 from loki_py.chunks.pack import schema as pack_schema

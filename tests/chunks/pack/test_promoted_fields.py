@@ -10,8 +10,8 @@ import numpy as np
 import pytest
 from fakes.entry_batches import batch_of
 from fakes.packs import selection_of
+from fakes.rigs.pack_files import opened, sorted_batch, written
 from fakes.sums import points_of
-from test_packs import opened, sorted_batch, written
 
 from loki_py.chunks.pack import promoted_fields
 from loki_py.chunks.pack.reader import promoted_share, row_read

@@ -7,6 +7,7 @@ import msgspec
 import numpy as np
 import pytest
 from fakes.ingesters import FakeIngester, batch_of, group_of
+from fakes.rigs.remote_queries import ROWS, S, question_about
 from fakes.served import served, served_leaves
 
 from loki_py.cluster.replicas.assignment import scoped
@@ -22,7 +23,6 @@ from loki_py.errors import CorruptData, QueryInvalid
 from loki_py.logql.exec.range_leaf import RangePartial
 from loki_py.logql.exec.summaries import SampleBlock
 from loki_py.logql.parser import parse
-from loki_py.logql.query_spec import LeafSpec, QuerySpec
 from loki_py.model.results import Streams
 from loki_py.querier.plan.coalesce import REMOTE_ROWS, coalesced
 from loki_py.querier.plan.tasks import AccessPath, ScanTask
@@ -31,12 +31,6 @@ from loki_py.scan.scopes import ALWAYS, Scope
 from loki_py.scan.spec import ReadStats
 from loki_py.wire.messages import MapResponse, ScopeDesc, decode_message
 
-S = 1_000_000_000
-ROWS = [
-    ({"app": app}, n * S, f"level={level} took={n}.5 user={n % 3}")
-    for n in range(1, 60)
-    for app, level in (("a", "info"), ("b", "error"))
-]
 QUERIES = [
     '{app=~".+"}',
     '{app="a"} |= "user=1" | logfmt | took > 20',
@@ -51,11 +45,6 @@ QUERIES = [
 
 def leaf_of(spec):
     return spec.query.plan(parse(spec.query.text)).leaves[spec.leaf]
-
-
-def question_about(text, **changes):
-    query = QuerySpec(text, 0, 60 * S, 10 * S, 7, forward=False)
-    return LeafSpec(replace(query, **changes), 0)
 
 
 def outcome_of(spec, partials):

@@ -5,7 +5,7 @@ import threading
 
 import pytest
 from fakes.ingesters import FakeIngester, batch_of, group_of
-from test_evaluation import ROWS, question_about
+from fakes.rigs.remote_queries import ROWS, question_about
 
 from loki_py.base.runtime.scheduler import FairSemaphore
 from loki_py.cluster.replicas.outbox import (

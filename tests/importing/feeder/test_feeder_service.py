@@ -4,7 +4,6 @@ import asyncio
 import gzip
 import io
 import json
-import time
 import zipfile
 from collections import Counter
 from contextlib import asynccontextmanager, closing
@@ -18,6 +17,7 @@ from botocore.exceptions import ClientError
 from fakes.feeders import WEBHOOK, event_of, feeder_settings
 from fakes.minio_server import MinioServer
 from fakes.s3_servers import MotoServer
+from fakes.waiting import eventually
 
 from launcher.minio import ACCESS_KEY, REGION, SECRET_KEY
 from loki_py.app.wiring import wire
@@ -120,13 +120,6 @@ async def running(folder, settings):
         await wired.lifecycle.stop()
 
 
-async def until(condition):
-    deadline_s = time.monotonic() + 30
-    while not await condition():
-        assert time.monotonic() < deadline_s
-        await asyncio.sleep(0.05)
-
-
 def text_of(*lines):
     return "".join(f"{TIME}{line}\n" for line in lines).encode()
 
@@ -163,7 +156,7 @@ async def test_tenant_and_labels_come_from_the_key_for_any_format(tmp_path, buck
             listings = (await store.status())["listings"]
             return listings and not listings[0]["is_running"]
 
-        await until(is_listed)
+        await eventually(is_listed)
         assert await store.notify(bucket, "out/a/api/1.log") == 204
 
         assert await store.lines("a") == {("in/a/api/1.parquet", "row"): 1}
@@ -435,13 +428,13 @@ async def test_sqs_message_is_deleted_only_after_the_objects_lines_are_durable(
     bucket.put("a b.log", text_of(" line"))
     queues.send_message(QueueUrl=url, MessageBody="not an event")
     async with running(tmp_path, bucket.settings() | NO_LISTING | queue) as store:
-        await until(lambda: asyncio.to_thread(lambda: len(pushes) == 2))
+        await eventually(lambda: len(pushes) == 2)
         await asyncio.sleep(1.5)  # longer than the visibility timeout
         assert not is_deleted("b.log")
         assert (await store.status())["reading"][0]["object"] == "s3://logs/a b.log"
         may_store.set()
-        await until(lambda: asyncio.to_thread(is_deleted, "b.log"))
-        await until(lambda: asyncio.to_thread(lambda: messages() == 1))
+        await eventually(lambda: is_deleted("b.log"))
+        await eventually(lambda: asyncio.to_thread(lambda: messages() == 1))
 
         assert not is_deleted("not an event")
         assert await store.lines() == {("a b.log", " line"): 1}
