@@ -17,11 +17,11 @@ from wire import push_bodies
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.cluster.protocols import PushResult
 from loki_py.config.limits import Limits, StaticOverrides
-from loki_py.distributor.levels import LevelDetector
+from loki_py.distributor.enrich.levels import LevelDetector
 from loki_py.distributor.metrics import DistributorMetrics
 from loki_py.distributor.service import Distributor
 from loki_py.model.labels import LabelSet
-from loki_py.wire.push import PushDecoder
+from loki_py.wire.push.decoder import PushDecoder
 
 START_NS = 1_795_000_000_000_000_000
 ROUNDS = 50

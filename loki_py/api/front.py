@@ -18,7 +18,7 @@ from loki_py.api.http.responses import wrong_method
 from loki_py.api.http.sockets import is_socket, with_sockets
 
 if TYPE_CHECKING:
-    from loki_py.api.server import ApiServer
+    from loki_py.api.server.application import ApiServer
 
 _SLASHES = re.compile("//+")
 

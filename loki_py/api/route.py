@@ -44,7 +44,7 @@ from loki_py.errors import (
     RequestRejected,
     ValidationFailed,
 )
-from loki_py.wire.push_advice import ROUTES
+from loki_py.wire.push.advice import ROUTES
 
 GET_POST = ["GET", "POST"]
 

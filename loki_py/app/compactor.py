@@ -8,9 +8,8 @@ from typing import TYPE_CHECKING
 from loki_py.analysis.patterns.scrub import PatternScrubber
 from loki_py.api.backends import CompactorBackend
 from loki_py.app.base import Base, Component
+from loki_py.app.children.merge_process import scratch_of
 from loki_py.app.ingester import Ingesters
-from loki_py.app.installation import id_in_directory
-from loki_py.app.merge_process import scratch_of
 from loki_py.app.querier import ReadPath
 from loki_py.base.runtime.clock import new_ulid
 from loki_py.base.runtime.lifecycle import Service
@@ -23,6 +22,7 @@ from loki_py.compaction.retention_rules import ActiveRetentionRules
 from loki_py.compaction.service import Compactor, HotCopies
 from loki_py.compaction.tenant import CompactorContext
 from loki_py.config.limits import RETENTION_LIMITS
+from loki_py.datadir.installation import id_in_directory
 from loki_py.deletion.store import DeleteStore
 from loki_py.errors import ConfigInvalid
 

@@ -5,9 +5,9 @@ from functools import partial
 from pathlib import Path
 
 from loki_py.api.auth.access import Guard
-from loki_py.api.auth.claims import Roles
 from loki_py.api.auth.discovery import Discovery
 from loki_py.api.auth.issuers import Issuer, JwtVerifier
+from loki_py.api.auth.jwt_claims import Roles
 from loki_py.api.auth.keys import KeyFile
 from loki_py.api.auth.login import Login
 from loki_py.api.auth.tenants import Tenancy

@@ -9,13 +9,14 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-from loki_py.app import backups, installation
 from loki_py.app.targets import TARGETS
+from loki_py.backup import command as backups
+from loki_py.backup.staging import IN_THE_WAL
 from loki_py.config.key_paths import Note
 from loki_py.config.schema import CommonConfig, Config
+from loki_py.datadir import installation
 from loki_py.errors import ConfigInvalid
-from loki_py.ingester.blockstore import BLOCKS_SUFFIX
-from loki_py.storage.backup import IN_THE_WAL
+from loki_py.ingester.blocks.store import BLOCKS_SUFFIX
 
 _KEY = "ingester.wal.dir"
 _AT_THE_ROOT = ("/blocks", "/chunks")

@@ -12,7 +12,7 @@ from loki_py.deletion.service import Deletions
 from loki_py.deletion.store import DeleteStore
 
 if TYPE_CHECKING:
-    from loki_py.app.cluster import Cluster
+    from loki_py.app.member.cluster import Cluster
 
 
 @dataclass(frozen=True, slots=True)

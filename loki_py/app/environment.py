@@ -21,7 +21,7 @@ from loki_py.config.storage_schema import StorageConfig
 from loki_py.ring.kv.abc import KvStore
 from loki_py.storage.abc import Bucket
 from loki_py.storage.buckets import buckets_of
-from loki_py.storage.cache import CacheMetrics, SharedCache
+from loki_py.storage.cache.abc import CacheMetrics, SharedCache
 
 if TYPE_CHECKING:
     from loki_py.cluster.transport.network import Network
@@ -75,15 +75,15 @@ class SystemEnvironment:
         return list(buckets_of(places, registry))
 
     def shared_cache_of(self, config: Config, metrics: CacheMetrics) -> SharedCache:
-        from loki_py.storage.cache_memcached import memcached_backend
-        from loki_py.storage.cache_remote import RemoteCache
+        from loki_py.storage.cache.memcached import memcached_backend
+        from loki_py.storage.cache.remote import RemoteCache
 
         caches, prefix = config.chunk_store.cache, config.common.storage.prefix
         if caches.memcached.is_enabled:
             backend = memcached_backend(caches.memcached, metrics)
         else:
             require_extra("redis", "redis", needed_by="chunk_cache_config.redis")
-            from loki_py.storage.cache_redis import redis_backend
+            from loki_py.storage.cache.redis import redis_backend
 
             backend = redis_backend(caches.redis, metrics)
         return RemoteCache(backend, self.clock, metrics, namespace=prefix)
@@ -99,7 +99,7 @@ class SystemEnvironment:
         return TcpNetwork()
 
     async def spawn_worker(self, link: "Link", *, threads_count: int) -> "Child":
-        from loki_py.app.worker_sockets import spawn
+        from loki_py.app.children.worker_sockets import spawn
 
         return await spawn(link, threads_count=threads_count)
 

@@ -69,8 +69,8 @@ def _source_clients(config: Config) -> "dict[str, SourceBucket]":
     # ruff: disable[PLC0415]
     from loki_py.importing.buckets.cloud import CloudBucket
     from loki_py.importing.buckets.s3 import S3Bucket
-    from loki_py.storage.cloud_client import CloudClient
-    from loki_py.storage.s3_client import new_client
+    from loki_py.storage.cloud.client import CloudClient
+    from loki_py.storage.s3.client import new_client
     # ruff: enable[PLC0415]
 
     def is_default(section: Section) -> bool:

@@ -14,12 +14,10 @@ from loki_py.analysis.patterns.service import PatternService
 from loki_py.analysis.patterns.store import PatternStore, UnstoredCounts
 from loki_py.api.backends import PartialSource
 from loki_py.app.base import Base, Component
-from loki_py.app.installation import id_in_directory
+from loki_py.app.children.worker_settings import threads_count_of
 from loki_py.app.machine import with_bounded_heads
-from loki_py.app.member_settings import disk_folders_of, index_lag_ns
-from loki_py.app.membership import Shutdown
-from loki_py.app.volumes import Volumes
-from loki_py.app.worker_settings import threads_count_of
+from loki_py.app.member.membership import Shutdown
+from loki_py.app.member.settings import disk_folders_of, index_lag_ns
 from loki_py.base.runtime.clock import new_ulid
 from loki_py.base.runtime.lifecycle import Hooks, Service
 from loki_py.base.runtime.logs import logger_of
@@ -31,11 +29,15 @@ from loki_py.cluster.protocols import (
     LocalCopies,
     PatternSources,
 )
+from loki_py.datadir.installation import id_in_directory
+from loki_py.datadir.volumes import Volumes
 from loki_py.deletion.removals import Removals
 from loki_py.distributor.rate_limits import Rates
 from loki_py.errors import LokiError
+from loki_py.holders.claims.vouchers import remove_vouchers
+from loki_py.holders.history import History
+from loki_py.holders.history_files import HistoryFiles
 from loki_py.ingester.admission import OwnershipOf, owns_everything
-from loki_py.ingester.history_files import HistoryFiles
 from loki_py.ingester.intake import Claimant
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.service import Ingester, IngesterSettings
@@ -44,14 +46,12 @@ from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.exec.shards import QueryShards
 from loki_py.querier.memory import QueryMemory
 from loki_py.querier.tail.service import TailSlots
-from loki_py.ring.history import History
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.filesystem import FilesystemStore
 from loki_py.storage.identity import MountedStore
-from loki_py.storage.vouchers import remove_vouchers
 
 if TYPE_CHECKING:
-    from loki_py.app.cluster import Cluster
+    from loki_py.app.member.cluster import Cluster
 
 _log = logger_of("ingester")
 
@@ -162,7 +162,7 @@ def ingesters_of(base: Base, patterns: Patterns | None) -> Ingesters:
             memory=memory,
         )
     # Only a cluster needs gRPC, and startup is faster without importing it.
-    from loki_py.app.cluster import cluster_of  # noqa: PLC0415
+    from loki_py.app.member.cluster import cluster_of  # noqa: PLC0415
 
     cluster = cluster_of(base, partial(_ingester_of, base, patterns))
     return Ingesters(

@@ -9,7 +9,7 @@ from loki_py.base.system.linux import filesystem_of
 from loki_py.base.system.resources import cgroup_memory_limits, usable_cores
 from loki_py.config.schema import DistributorConfig, IngesterConfig
 from loki_py.errors import ConfigInvalid
-from loki_py.ingester.generation import SEALED_MAX
+from loki_py.ingester.head.generation import SEALED_MAX
 
 FILES_WARN_BELOW = 1_024
 """The open-file limit below which a warning is logged. The process needs about 20 file

@@ -7,7 +7,7 @@ from loki_py.app.base import Base
 from loki_py.ring.kv.notifications import Notifications
 
 if TYPE_CHECKING:
-    from loki_py.app.cluster import Cluster
+    from loki_py.app.member.cluster import Cluster
 
 
 def notifications_of(

@@ -16,7 +16,7 @@ from loki_py.api.context import ApiContext
 from loki_py.api.query import usage, views
 from loki_py.api.query.routers import READS
 from loki_py.api.route import LokiRoute
-from loki_py.api.server import ApiServer
+from loki_py.api.server.application import ApiServer
 
 ROUTERS: Mapping[str, Sequence[APIRouter]] = {
     "ingester": [admin.actions, ring.actions],

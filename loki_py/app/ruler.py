@@ -34,7 +34,7 @@ from loki_py.ruler.webhook_messages import Search
 from loki_py.ruler.webhooks import Webhooks
 
 if TYPE_CHECKING:
-    from loki_py.app.cluster import Cluster
+    from loki_py.app.member.cluster import Cluster
 
 SHARED_TIMES_MAX, SHARED_S = 16, 60.0
 """The size and lifetime of the cache through which rules share range aggregations.

@@ -11,8 +11,8 @@ from loki_py.api.auth.tenants import Tenancy
 from loki_py.api.context import ApiContext
 from loki_py.api.http.errors import Headers
 from loki_py.app.base import Base
+from loki_py.app.checks.file_checks import files_in
 from loki_py.app.credentials import Credentials
-from loki_py.app.file_checks import files_in
 from loki_py.app.listeners import LISTENERS
 from loki_py.base.runtime.lifecycle import Hooks, Service
 from loki_py.base.runtime.logs import logger_of

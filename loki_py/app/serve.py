@@ -19,7 +19,7 @@ import polars as pl
 from starlette.concurrency import run_in_threadpool
 
 from loki_py.api.front import Front
-from loki_py.app.http_server import (
+from loki_py.api.server.http_server import (
     HttpServer,
     QuietServer,
     http_settings,
@@ -28,7 +28,6 @@ from loki_py.app.http_server import (
 )
 from loki_py.app.machine import check_address_space, raise_files_max
 from loki_py.app.memory import give_back_free_memory, start_collecting
-from loki_py.app.permissions import keep_private
 from loki_py.app.stop_deadline import StopDeadline
 from loki_py.app.wiring import Wired, wire
 from loki_py.base.kernels.sandbox import compiled, release_memories
@@ -38,6 +37,7 @@ from loki_py.base.runtime.logs import LogLevel, logger_of
 from loki_py.base.runtime.scheduler import loop_threads_count
 from loki_py.base.runtime.tasks import end_task, supervise, unrecoverable
 from loki_py.config.schema import Config
+from loki_py.datadir.permissions import keep_private
 from loki_py.errors import LokiError
 
 FULL_GC_S = 600
@@ -177,7 +177,7 @@ async def _accept(listening: socket.socket, server: HttpServer, wired: Wired) ->
     if (workers := wired.workers) is None:
         await server.serve(sockets=[listening])
         return
-    from loki_py.app.worker_sockets import distribute  # noqa: PLC0415  # quick start
+    from loki_py.app.children.worker_sockets import distribute  # noqa: PLC0415  # quick start
 
     run = functools.partial(distribute, listening, workers)
     accepting = supervise(run, "connections", is_essential=True)

@@ -7,19 +7,19 @@ from importlib.metadata import version as version_of
 from prometheus_client import Gauge
 
 from loki_py.app.base import Base, Component
+from loki_py.app.checks.self_check import SelfCheck
 from loki_py.app.ingester import Ingesters
-from loki_py.app.self_check import SelfCheck
 from loki_py.base.runtime.lifecycle import ReadinessCheck, Service
 from loki_py.base.runtime.metrics import Refreshed
 from loki_py.cluster.status.calls import StatusCalls
 from loki_py.cluster.status.members import ListedMember
 from loki_py.cluster.status.relay import StatusRelay
+from loki_py.cluster.status.ring_status import ClusterStatus
 from loki_py.cluster.status.service import StatusService
 from loki_py.cluster.status.tenants import TenantsStatus
 from loki_py.compaction.service import Compactor
 from loki_py.model.problems import Kind
 from loki_py.ring.desc import InstanceDesc, InstanceState
-from loki_py.ring.status import ClusterStatus
 from loki_py.ruler.store import RuleStore
 
 _WHOLE_RING = (0,)

@@ -13,22 +13,22 @@ from typing import Self
 from prometheus_client import CollectorRegistry
 
 from loki_py.app.environment import Environment
-from loki_py.app.former_store import choose_store, mark_if_new
-from loki_py.app.member_settings import disk_folders_of
+from loki_py.app.member.settings import disk_folders_of
 from loki_py.base.runtime.logs import logger_of
 from loki_py.config.schema import Config
 from loki_py.config.storage_schema import LASTING_CLASSES, StorageConfig
+from loki_py.datadir.former_store import choose_store, mark_if_new
 from loki_py.errors import ConfigInvalid, Unavailable
-from loki_py.ingester.history_files import HistoryFiles
+from loki_py.holders.history_files import HistoryFiles
 from loki_py.storage.abc import Bucket, ObjectStore
-from loki_py.storage.cache import (
+from loki_py.storage.cache.abc import (
     ENTRY_BYTES,
     CacheMetrics,
     EmbeddedCache,
     SharedCache,
     TieredCache,
 )
-from loki_py.storage.caching import CachingStore
+from loki_py.storage.cache.store import CachingStore
 from loki_py.storage.deferred import DeferredStore
 from loki_py.storage.filesystem import FilesystemStore
 from loki_py.storage.identity import CheckedStore, MountedStore

@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Mapping
 
-from loki_py.app.member_settings import check_cluster
+from loki_py.app.member.settings import check_cluster
 from loki_py.base.runtime.logs import logger_of
 from loki_py.config.schema import Config
 from loki_py.errors import ConfigInvalid

@@ -23,29 +23,27 @@ from loki_py.api.backends import (
 )
 from loki_py.api.context import ApiContext, Process
 from loki_py.api.front import Front
-from loki_py.app.backups import adopt_backup
 from loki_py.app.base import Base, Component
+from loki_py.app.checks.limit_checks import overrides_of
+from loki_py.app.checks.retention_log import log_retention
+from loki_py.app.children.worker_settings import with_workers_resolved
 from loki_py.app.compactor import compactor_component
 from loki_py.app.deletion import deletion_of
 from loki_py.app.distributor import distributor_component
 from loki_py.app.environment import SYSTEM, Environment
 from loki_py.app.feeder import feeder_component
 from loki_py.app.ingester import Ingesters, Patterns, ingester_component, ingesters_of
-from loki_py.app.installation import instance_id_of
-from loki_py.app.limit_checks import overrides_of
 from loki_py.app.listeners import listeners_of
-from loki_py.app.lock import DataLock
-from loki_py.app.member_settings import clustered
-from loki_py.app.membership import Shutdown
+from loki_py.app.member.membership import Shutdown
+from loki_py.app.member.ring_metrics import register_ring_metrics
+from loki_py.app.member.settings import clustered
 from loki_py.app.querier import ReadPath, querier_component
-from loki_py.app.retention_log import log_retention
-from loki_py.app.ring_metrics import register_ring_metrics
 from loki_py.app.ruler import ruler_component
 from loki_py.app.security import security_of, sites_of
 from loki_py.app.status import own_entry_of, status_component
 from loki_py.app.stores import WiredStore, store_of
 from loki_py.app.targets import roles_of
-from loki_py.app.worker_settings import with_workers_resolved
+from loki_py.backup.command import adopt_backup
 from loki_py.base.runtime.lifecycle import Hooks, Lifecycle, ReadinessCheck, Service
 from loki_py.base.runtime.logs import LogLevel, logger_of
 from loki_py.base.runtime.loop_lag import LoopLag
@@ -54,12 +52,14 @@ from loki_py.base.runtime.supervisor import Supervisor
 from loki_py.cluster.proofs.ignored_tenants import IgnoredTenants
 from loki_py.config.certificates import ServerCertificates
 from loki_py.config.schema import Config
+from loki_py.datadir.installation import instance_id_of
+from loki_py.datadir.lock import DataLock
 from loki_py.distributor.refusal_log import RefusalLog
 from loki_py.querier.exec.served import ServedLeaves
 from loki_py.ring.desc import InstanceDesc, RingDesc
 
 if TYPE_CHECKING:
-    from loki_py.api.server import ApiServer
+    from loki_py.api.server.application import ApiServer
     from loki_py.importing.feeder.status import FeederParts
     from loki_py.workers.pool import WorkerPool
 
@@ -190,7 +190,7 @@ def wire(
     )
     app, admin = _fronts_of(base, backends, api, pushes.routes if pushes else {})
     if base.workers is not None:
-        from loki_py.app.workers import serve_workers  # noqa: PLC0415  # quick start
+        from loki_py.app.children.pool import serve_workers  # noqa: PLC0415  # quick start
 
         serve_workers(base, backends.process, ingesters, security, app)
     return Wired(
@@ -215,7 +215,7 @@ def _serving_of(
     """Return the services that expose each component to a cluster, by its name."""
     if ingesters.cluster is None:
         return {}
-    from loki_py.app.serving import serving_of  # noqa: PLC0415  # it imports gRPC
+    from loki_py.app.member.serving import serving_of  # noqa: PLC0415  # it imports gRPC
 
     return serving_of(
         base,
@@ -276,7 +276,7 @@ def _base_of(
     )
     if not config.server.workers:
         return base
-    from loki_py.app.workers import with_pool  # noqa: PLC0415  # quick start
+    from loki_py.app.children.pool import with_pool  # noqa: PLC0415  # quick start
 
     return with_pool(base)
 

@@ -5,8 +5,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TypeAlias
 
+from loki_py.app.checks.retention_log import log_retention
 from loki_py.app.data_folders import with_data_folders
-from loki_py.app.retention_log import log_retention
 from loki_py.app.targets import roles_of
 from loki_py.base.runtime.logs import LogLevel, configure_logs, logger_of
 from loki_py.cli.terminal import read_text
@@ -122,7 +122,7 @@ def _in_either_reading(
 
 
 def _check_selectors(config: Config) -> None:
-    from loki_py.app.limit_checks import check_selectors  # noqa: PLC0415  loads LogQL
+    from loki_py.app.checks.limit_checks import check_selectors  # noqa: PLC0415  loads LogQL
 
     with errors_at("limits_config."):
         check_selectors(config.limits)

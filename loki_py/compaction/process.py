@@ -8,13 +8,13 @@ from collections.abc import Callable
 from typing import Concatenate, ParamSpec, Protocol, TypeVar, cast
 
 from loki_py.base.runtime.lanes import JOBS_MAX
-from loki_py.base.system.worker import ChildProcess
+from loki_py.base.system.child_process import ChildProcess
 from loki_py.compaction.workspace import Workspace
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
-MODULE = "loki_py.app.merge_process"
+MODULE = "loki_py.app.children.merge_process"
 
 
 class JobRunner(Protocol):

@@ -1,9 +1,14 @@
-"""Process pushes before an ingester stores them.
+"""Validate pushes, limit their rate, and replicate them to a quorum of ingesters.
 
-Reading order: `service`, `groups`, `pending`, `preparer`,
-`group_work`, `preparation`, `validation`,
-`streams`, `sender`, `refusals`, `refusal_log`, `remedies`, `rate_limits`, `writes`,
-`discovery`, `generic_fields`, `levels`, `level_words`, `metrics`, `hidden`, `backfill`;
-with several ingesters `stream_sets`, `routing`, `busy_streams`, `quorum` and
-`replicated`.
+Start with `Distributor._ingest` in `service`. It takes `groups` of `pending` pushes
+through three steps:
+
+- Prepare: the `preparer` runs `group_work` and `preparation`, which use `streams`,
+  `validation` and `enrich`. `refusals` has Loki's messages.
+- Limit: `rate_limits`.
+- Replicate: `writes` makes one batch, and `replicated` sends it to the ingesters that
+  `routing` and `busy_streams` choose. `quorum` counts their responses in `stream_sets`.
+
+Imports take the `backfill` instead. Operators learn about each `sender` from `metrics`,
+`hidden`, and the `refusal_log` with its `remedies`.
 """

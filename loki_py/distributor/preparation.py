@@ -16,8 +16,8 @@ from loki_py.base.encoding.words import Bytes
 from loki_py.config.limits import Limits
 from loki_py.config.units import print_time
 from loki_py.distributor import refusals
-from loki_py.distributor.discovery import with_levels
-from loki_py.distributor.generic_fields import GenericFields
+from loki_py.distributor.enrich.discovery import with_levels
+from loki_py.distributor.enrich.generic_fields import GenericFields
 from loki_py.distributor.refusals import Refusals
 from loki_py.distributor.streams import StreamResolver
 from loki_py.distributor.validation import (

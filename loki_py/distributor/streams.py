@@ -11,7 +11,7 @@ from loki_py.base.runtime.caches import CACHES
 from loki_py.base.runtime.generations import GenerationCache
 from loki_py.config.limits import Limits, PolicySelector
 from loki_py.distributor import refusals
-from loki_py.distributor.level_words import (
+from loki_py.distributor.enrich.level_words import (
     level_of_severity_number,
 )
 from loki_py.logql.parser import parse_selector

@@ -6,7 +6,6 @@ guesses from a file's start, it checks against the rest (decision 22).
 
 Reading order: `pipeline` (what all imports share), `checkpoints`, `options`, `notes`;
 `sources`, `buckets`, `pipes`, `docker`; `files`, `unpacking`, `archives`; `content`
-(which decoder a file gets), the packages `formats` and `times`, `assembly`. Loki's
-buckets: `loki_reader`, `loki_index`, `loki_chunks`, `loki_bucket`, `loki_catalog`,
-`loki_days`.
+(which decoder a file gets), the packages `formats` and `times`, `assembly`. `loki`
+reads Loki's buckets.
 """

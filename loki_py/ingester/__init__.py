@@ -1,12 +1,8 @@
 """The ingester makes entries durable and queryable at once, and flushes them later.
 
-Reading order: the logic is in `stream_slots`, `stream_table`, `head_rows`, `head`,
-`generation`, `admission`, `selection` and `flush_records`; I/O and tasks are in
-`blockstore`, `block_fragments`, `range_digests`, `scans`, `tails`, `cutter`, `intake`,
-`flusher`, `flush_checks`, `flush_audit`, `hot_tier`, `flush_scheduler`, `handover`,
-`damaged_files`, `eviction`, `idle_streams`, `recovery`, `metrics` and `service`. In a
-cluster, `disk_id`, `history_files`, `own_holder` and `repair` keep the ring informed
-about which disk holds this ingester's unflushed entries, and `claim_ledger`,
-`own_claims` and `claim_keeper` about whose they are. `unflushed` reads an ingester's
-files from another process.
+`service` connects the parts. A push goes to `intake`, which applies `admission`. The
+packages follow the life of an entry: `wal` and `head`, then `blocks`, then `flush`. At
+a start, `recovery` rebuilds the heads from the WAL.
+
+Queriers are served by `scans`, with `range_digests`, and by `tails`. `metrics` counts.
 """

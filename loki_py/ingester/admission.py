@@ -26,9 +26,9 @@ from loki_py.cluster.protocols import (
 from loki_py.config.limits import Limits, Overrides
 from loki_py.config.units import print_bytes, print_time
 from loki_py.errors import LimitExceeded, LokiError, ValidationFailed
-from loki_py.ingester.generation import IngesterState
-from loki_py.ingester.stream_slots import NEVER_NS, NO_SLOT, Slots
-from loki_py.ingester.stream_table import Refs
+from loki_py.ingester.head.generation import IngesterState
+from loki_py.ingester.head.stream_slots import NEVER_NS, NO_SLOT, Slots
+from loki_py.ingester.head.stream_table import Refs
 from loki_py.model.batch import Rows, Timestamps
 from loki_py.model.group_batch import GroupBatch, PushKind
 from loki_py.model.labels import LabelSet

@@ -12,10 +12,10 @@ from loki_py.cluster.protocols import PatternCounter, PushResult
 from loki_py.config.schema import IngesterConfig
 from loki_py.errors import NotReady, Overloaded, Unavailable
 from loki_py.ingester.admission import AdmissionRules, admit
-from loki_py.ingester.cutter import Cutter
-from loki_py.ingester.generation import IngesterState
+from loki_py.ingester.blocks.cutter import Cutter
+from loki_py.ingester.head.generation import IngesterState
+from loki_py.ingester.head.stream_table import Refs
 from loki_py.ingester.metrics import IngesterMetrics
-from loki_py.ingester.stream_table import Refs
 from loki_py.ingester.tails import Tails
 from loki_py.ingester.wal.log import Log
 from loki_py.ingester.wal.records import record_of
@@ -25,7 +25,7 @@ UNCLAIMED = "neither etcd nor the object store responds, so no new claim can be 
 
 
 class Claimant(Protocol):
-    """Tells queriers whose entries this ingester may hold; see `ring.claims`."""
+    """Tells queriers whose entries this ingester may hold; see `holders.claims`."""
 
     async def cover(self, oldest_ns: Mapping[str, int]) -> Collection[str]:
         """Claim stored entries, given each tenant's oldest timestamp.

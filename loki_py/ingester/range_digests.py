@@ -16,10 +16,10 @@ import numpy.typing as npt
 from loki_py.base.runtime.caches import CACHES
 from loki_py.base.runtime.lru import Lru
 from loki_py.errors import CorruptData
-from loki_py.ingester.blockstore import LocalFile, TenantPart
-from loki_py.ingester.head_rows import HeadRows
-from loki_py.ingester.selection import FIRST_NS, LAST_NS, SelectedStreams
-from loki_py.ingester.stream_table import Refs
+from loki_py.ingester.blocks.store import LocalFile, TenantPart
+from loki_py.ingester.head.fragments import FIRST_NS, LAST_NS, SelectedStreams
+from loki_py.ingester.head.rows import HeadRows
+from loki_py.ingester.head.stream_table import Refs
 from loki_py.model.batch import EntryBatch, concat
 from loki_py.scan.range_digests import (
     ARRIVALS_MAX,

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import numpy as np
 
-from loki_py.ingester.blockstore import LocalFile
-from loki_py.ingester.generation import Generation, IngesterState
-from loki_py.ingester.stream_slots import NO_SLOT, Slots, grown
+from loki_py.ingester.blocks.store import LocalFile
+from loki_py.ingester.head.generation import Generation, IngesterState
+from loki_py.ingester.head.stream_slots import NO_SLOT, Slots, grown
 from loki_py.ingester.wal.old_records import EntriesRecord, SeriesRecord
 from loki_py.ingester.wal.replay import Replayed
 from loki_py.ingester.wal.segment_file import delete_covered, is_covered

@@ -11,12 +11,12 @@ import numpy as np
 
 from loki_py.cluster.protocols import Selection
 from loki_py.errors import CorruptData
-from loki_py.ingester.block_fragments import fragment_size_of, fragments_of_files
-from loki_py.ingester.blockstore import BlockStore
-from loki_py.ingester.generation import IngesterState
+from loki_py.ingester.blocks.fragments import fragment_size_of, fragments_of_files
+from loki_py.ingester.blocks.store import BlockStore
+from loki_py.ingester.head.fragments import select_head, wanted_of
+from loki_py.ingester.head.generation import IngesterState
+from loki_py.ingester.head.stream_table import Refs
 from loki_py.ingester.range_digests import DigestCache, Snapshot
-from loki_py.ingester.selection import select_head, wanted_of
-from loki_py.ingester.stream_table import Refs
 from loki_py.model.runs import StreamRuns
 from loki_py.scan.scopes import END_NS
 from loki_py.scan.spec import Scan, Skipped

@@ -34,21 +34,21 @@ from loki_py.config.limits import Overrides
 from loki_py.config.schema import IngesterConfig
 from loki_py.deletion.removals import Removals
 from loki_py.ingester.admission import AdmissionRules, OwnershipOf, owns_everything
-from loki_py.ingester.blockstore import BlockStore
-from loki_py.ingester.cutter import Cutter, register
-from loki_py.ingester.damaged_files import DamagedFiles
-from loki_py.ingester.eviction import Eviction
-from loki_py.ingester.flush_audit import FlushAudit
-from loki_py.ingester.flush_checks import FlushChecks
-from loki_py.ingester.flush_scheduler import (
+from loki_py.ingester.blocks.cutter import Cutter, register
+from loki_py.ingester.blocks.damaged_files import DamagedFiles
+from loki_py.ingester.blocks.store import BlockStore
+from loki_py.ingester.flush.audit import FlushAudit
+from loki_py.ingester.flush.checks import FlushChecks
+from loki_py.ingester.flush.eviction import Eviction
+from loki_py.ingester.flush.flusher import Flusher, WriteElsewhere
+from loki_py.ingester.flush.handover import Successors
+from loki_py.ingester.flush.hot_tier import HotTier
+from loki_py.ingester.flush.idle_streams import IdleStreams
+from loki_py.ingester.flush.scheduler import (
     FlushScheduler,
     OnFlushed,
 )
-from loki_py.ingester.flusher import Flusher, WriteElsewhere
-from loki_py.ingester.generation import Generation, IngesterState
-from loki_py.ingester.handover import Successors
-from loki_py.ingester.hot_tier import HotTier
-from loki_py.ingester.idle_streams import IdleStreams
+from loki_py.ingester.head.generation import Generation, IngesterState
 from loki_py.ingester.intake import Claimant, Intake
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.range_digests import DigestCache

@@ -12,7 +12,7 @@
     @feeder/…                                        see `importing.feeder.ledger`
     @horizons/…                                      see `deletion.horizons`
     @store/…                                         see `storage.identity`
-    @store/claims/…                                  see `storage.vouchers`
+    @store/claims/…                                  see `holders.claims.vouchers`
     @store/keys/…                                    see `cluster.proofs.security`
 
 Tenant and writer are percent-encoded, so that neither can add or hide a path segment.

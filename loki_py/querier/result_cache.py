@@ -37,7 +37,7 @@ from loki_py.logql.query_spec import QuerySpec
 from loki_py.querier.plan.tasks import ScanTask
 from loki_py.scan.fragments import Fragment
 from loki_py.scan.spec import ReadStats
-from loki_py.storage.cache import (
+from loki_py.storage.cache.abc import (
     ENTRY_BYTES,
     Cache,
     EmbeddedCache,

@@ -61,7 +61,7 @@ class SigV4:
         """Credentials that refresh themselves, and the region."""
         from botocore import credentials as aws  # noqa: PLC0415
 
-        from loki_py.storage.aws_credentials import (  # noqa: PLC0415
+        from loki_py.storage.s3.aws_credentials import (  # noqa: PLC0415
             FoundCredentials,
             credentials_session,
         )

@@ -2,7 +2,7 @@
 
 A source lists fragments with their metadata and reads nothing. The querier's planner
 decides how each is read (`querier/plan/`). Each source has its own kind:
-`ingester.selection.HeadFragment`, `ingester.block_fragments.BlockFragment`,
+`ingester.head.fragments.HeadFragment`, `ingester.blocks.fragments.BlockFragment`,
 `querier.plan.pack_fragments.PackFragment`, and
 `cluster.replicas.remote_fragments.RemoteFragment` for an ingester in another process.
 """

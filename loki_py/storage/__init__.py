@@ -1,14 +1,11 @@
 """Object stores, where flushed data lives, and the caches in front of them.
 
-Reading order: `abc`, `filesystem`; `buckets` lists the remote stores, which share
-`evidence`, `listings`, `retries`, `checksums` and `ranges`: `s3` with `s3_client`,
-`s3_codes`, `s3_ranges`, `s3_uploads`, `aws_clients` and `aws_credentials`; `cloud`
-(Azure and GCS) with `cloud_client`, `cloud_responses`, `upload_watch`, `azure_account`,
-`gcs_account` and `gcs_requests`. Caches: `cache`, `caching`, `cache_remote`,
-`cache_memcached`, `cache_redis`. On top of any store: `deferred`, `watched`,
-`identity`, `vouchers`, `fetch`, `packs`, `confirmed`, `inventory`, `removal`,
-`documents`. `backup` copies the directories of a running store, whose `journal` says
-what was removed on purpose.
+`abc` is the interface, and `filesystem` a directory, whose `journal` tells backups what
+was removed on purpose. `buckets` lists the remote stores, `s3` and `cloud`. They share
+`evidence`, `listings`, `retries`, `checksums` and `ranges`.
+
+These wrap any store: `cache`, `deferred`, `watched` and `identity`. These use one:
+`fetch`, `packs`, `confirmed`, `inventory`, `removal` and `documents`.
 
 The libraries of a store or a cache are imported only if the settings need them.
 """

@@ -16,9 +16,9 @@ NewBuckets: TypeAlias = Callable[
 """Returns an unconnected client per storage config; the clients share metrics."""
 
 BUCKETS = {
-    "s3": "loki_py.storage.s3",
-    "az": "loki_py.storage.cloud",
-    "gs": "loki_py.storage.cloud",
+    "s3": "loki_py.storage.s3.store",
+    "az": "loki_py.storage.cloud.store",
+    "gs": "loki_py.storage.cloud.store",
 }
 """For each `BucketConfig.scheme`, the module whose `new_buckets` is a `NewBuckets`.
 Only the module in use is imported, because cloud SDKs are slow to load."""

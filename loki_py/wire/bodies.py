@@ -10,7 +10,7 @@ from loki_py.base.encoding.expansion import Expansion, Reserve, in_steps, unrese
 from loki_py.errors import ValidationFailed
 from loki_py.model.batch import EntryBatch
 from loki_py.model.joined_batch import JoinedBatch
-from loki_py.wire.push_advice import advice_on_encoding, with_advice
+from loki_py.wire.push.advice import advice_on_encoding, with_advice
 
 NO_STREAMS = "error at least one valid stream is required for ingestion"
 

@@ -10,7 +10,7 @@ import re
 
 from loki_py.errors import BodyTooLarge, LabelsInvalid, ValidationFailed
 from loki_py.model.labels import LabelSet, quote
-from loki_py.wire.push_advice import with_advice
+from loki_py.wire.push.advice import with_advice
 
 LABELS_BYTES_MAX = 16 * 1024 * 1024
 """The maximum size of a label string; a longer one is refused unparsed, as in Loki."""

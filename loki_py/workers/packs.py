@@ -19,7 +19,7 @@ from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.scheduler import BackgroundJob
 from loki_py.base.runtime.tasks import in_own_thread
 from loki_py.errors import LokiError
-from loki_py.ingester.flusher import Flusher, PackJob, Put, WrittenPacks
+from loki_py.ingester.flush.flusher import Flusher, PackJob, Put, WrittenPacks
 from loki_py.workers.link import Link
 from loki_py.workers.parcels import Parcel
 from loki_py.workers.references import References

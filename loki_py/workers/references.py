@@ -28,11 +28,11 @@ from loki_py.cluster.replicas.remote_fragments import (
 )
 from loki_py.errors import CorruptData, DataUnreadable
 from loki_py.index.series import SeriesSubset, SeriesTable
-from loki_py.ingester import head
-from loki_py.ingester.block_fragments import BlockFragment, FileScan
-from loki_py.ingester.blockstore import BlockStore, LocalFile, open_file
-from loki_py.ingester.head_rows import HeadSection
-from loki_py.ingester.selection import HeadFragment, SelectedStreams
+from loki_py.ingester.blocks.fragments import BlockFragment, FileScan
+from loki_py.ingester.blocks.store import BlockStore, LocalFile, open_file
+from loki_py.ingester.head import head
+from loki_py.ingester.head.fragments import HeadFragment, SelectedStreams
+from loki_py.ingester.head.rows import HeadSection
 from loki_py.model.batch import EntryBatch, Rows
 from loki_py.model.labels import LabelSet
 from loki_py.model.stream_list import StreamList

@@ -13,7 +13,7 @@ from pydantic import ValidationError
 
 from loki_py.api.listener import Listener, Listening
 from loki_py.app.listeners import LISTENERS
-from loki_py.app.member_settings import check_cluster
+from loki_py.app.member.settings import check_cluster
 from loki_py.app.security import security_warnings
 from loki_py.app.wiring import wire
 from loki_py.base.runtime.lifecycle import Hooks

@@ -8,9 +8,9 @@ import pytest
 from fakes.rigs.running_process import API, SECURED, running
 from structlog.testing import capture_logs
 
-from loki_py.app import probes
+from loki_py.app.checks import probes
 from loki_py.distributor.remedies import REMEDIES
-from loki_py.ingester.blockstore import BLOCKS_SUFFIX
+from loki_py.ingester.blocks.store import BLOCKS_SUFFIX
 
 LINE = "a confidential line"
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from loki_py.app import member_settings
-from loki_py.app.member_settings import (
+from loki_py.app.member import settings as member_settings
+from loki_py.app.member.settings import (
     HEAD_STAGGER_MAX,
     address_of,
     clustered,

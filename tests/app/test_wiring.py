@@ -3,10 +3,10 @@
 import pytest
 
 from launcher.ports import free_port
-from loki_py.app.lock import DataLock
 from loki_py.app.wiring import instance_id_of, wire
 from loki_py.base.runtime.logs import LogLevel
 from loki_py.config.loader import parse_config
+from loki_py.datadir.lock import DataLock
 from loki_py.errors import ConfigInvalid, NotReady
 
 

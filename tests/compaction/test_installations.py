@@ -12,11 +12,11 @@ from fakes.compactors import DAY, World
 from fakes.format_pages import json_example
 from fakes.memory_kv import MemoryKv
 
-from loki_py.app.installation import id_in_directory
 from loki_py.compaction import installations
 from loki_py.compaction.retention_rules import ActiveRetentionRules
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.config.runtime_files import parse_runtime_files
+from loki_py.datadir.installation import id_in_directory
 from loki_py.ring.identity import id_in_cluster
 
 SHORT, LONG = {"retention_period": "48h"}, {"retention_period": "2400h"}

@@ -10,7 +10,7 @@ from fakes.waiting import eventually
 from prometheus_client import CollectorRegistry
 from structlog.testing import capture_logs
 
-from loki_py.app.limit_checks import check_selectors
+from loki_py.app.checks.limit_checks import check_selectors
 from loki_py.config.limits import Limits
 from loki_py.config.overrides import FileOverrides
 from loki_py.config.yaml_text import parse_yaml

@@ -29,7 +29,7 @@ from loki_py.errors import (
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.wire.metadata import metadata_columns
-from loki_py.wire.push import PushDecoder
+from loki_py.wire.push.decoder import PushDecoder
 
 NOW_NS = 1_795_210_753_000_000_000  # 2026-11-20T21:39:13Z
 HOUR_NS = 3_600_000_000_000

@@ -25,9 +25,9 @@ from loki_py.distributor.preparation import PART_BYTES_MAX, PART_ROWS_MAX, Prepa
 from loki_py.distributor.refusals import Refusals
 from loki_py.distributor.sender import Sender
 from loki_py.model.group_batch import GroupBatch
-from loki_py.wire import otlp_batch
-from loki_py.wire.otlp import OtlpDecoder
-from loki_py.wire.push import PushDecoder
+from loki_py.wire.otlp import batch as otlp_batch
+from loki_py.wire.otlp.decoder import OtlpDecoder
+from loki_py.wire.push.decoder import PushDecoder
 
 NOW_NS = 1_795_210_753_000_000_000
 LOKI, OTLP = PushDecoder(), OtlpDecoder()

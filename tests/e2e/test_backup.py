@@ -12,9 +12,9 @@ from fakes.rigs.busy_server import BUSY, everything
 from fakes.waiting import until
 from harness import Api, Ledger, Server, Writers
 
-from loki_py.app.backups import back_up_store
-from loki_py.app.volumes import folders_of
+from loki_py.backup.command import back_up_store
 from loki_py.config.loader import parse_config
+from loki_py.datadir.volumes import folders_of
 from loki_py.errors import ConfigInvalid
 
 ACKED_MIN = 5_000

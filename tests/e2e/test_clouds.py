@@ -18,7 +18,7 @@ from fakes.waiting import until
 
 from bench.support.server import Server
 from loki_py.config.loader import parse_config
-from loki_py.storage.cloud_client import CloudClient
+from loki_py.storage.cloud.client import CloudClient
 
 pytestmark = pytest.mark.slow
 

@@ -7,8 +7,8 @@ import time
 import pytest
 from e2e.harness import Api, Server
 
-from loki_py.app.permissions import keep_private
 from loki_py.config.loader import parse_config
+from loki_py.datadir.permissions import keep_private
 
 
 @pytest.fixture

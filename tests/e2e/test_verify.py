@@ -8,7 +8,7 @@ import time
 
 from harness import Api, Server
 
-from loki_py.app.local_checks import local_findings
+from loki_py.backup.local_checks import local_findings
 from loki_py.ingester.wal.records import RecordKind, WalRecord
 from loki_py.ingester.wal.segment import SegmentHeader, encode_header, encode_record
 

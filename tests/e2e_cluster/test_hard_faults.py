@@ -22,7 +22,7 @@ from fakes.s3_servers import RcloneServer
 from fakes.skewed_clock import NoCompiler, prefix_of
 from fakes.waiting import until
 
-from loki_py.storage.s3 import new_client
+from loki_py.storage.s3.store import new_client
 
 NAMES = ("ingester-0", "ingester-1", "ingester-2")
 FAULTS = ("", "503", "cut", "lost")

@@ -43,7 +43,7 @@ FROM loki.shop.logs GROUP BY 1, 2, 3
 KILLED_PUBLISHER = """
 import dataclasses, os, sys
 from loki_py.app.environment import SYSTEM
-from loki_py.app.merge_process import workspace_of
+from loki_py.app.children.merge_process import workspace_of
 from loki_py.compaction.verify import CheckedCatalog
 from loki_py.config.loader import parse_config
 from loki_py.lake.publishing import write_snapshot

@@ -10,16 +10,16 @@ from prometheus_client import CollectorRegistry
 
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.base.time_units import NS_PER_S
-from loki_py.cluster.claims.cleaner import ClaimWithdrawal
-from loki_py.cluster.claims.reader import ClaimReader
 from loki_py.errors import Unavailable
-from loki_py.ingester.own_claims import OwnClaims
-from loki_py.ring.claim_keys import ClaimKeys
+from loki_py.holders.claims.cleaner import ClaimWithdrawal
+from loki_py.holders.claims.keys import ClaimKeys
+from loki_py.holders.claims.own import OwnClaims
+from loki_py.holders.claims.reader import ClaimReader
+from loki_py.holders.desc import Holder, Holding
+from loki_py.holders.encoding import encode_key
+from loki_py.holders.mirror import HeaderMirror
+from loki_py.holders.read_quorum import ReadSet
 from loki_py.ring.desc import Placement
-from loki_py.ring.holder_desc import Holder, Holding
-from loki_py.ring.holder_encoding import encode_key
-from loki_py.ring.holder_mirror import HeaderMirror
-from loki_py.ring.replication import ReadSet
 from loki_py.ring.settings import RingSettings
 from loki_py.ring.watcher import KeyWatcher
 

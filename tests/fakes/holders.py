@@ -3,16 +3,16 @@
 from fakes.memory_kv import MemoryKv
 from fakes.rings import instance
 
-from loki_py.app import membership
-from loki_py.app.membership import IngesterMembership
+from loki_py.app.member import membership
+from loki_py.app.member.membership import IngesterMembership
 from loki_py.base.runtime.clock import ManualClock, new_ulid
-from loki_py.ingester import own_holder
-from loki_py.ingester.disk_id import DiskId
-from loki_py.ingester.own_holder import OwnHolder
-from loki_py.ingester.repair import Repairer
-from loki_py.ring import repairs
+from loki_py.holders import own as own_holder
+from loki_py.holders import repairs
+from loki_py.holders.disk_id import DiskId
+from loki_py.holders.own import OwnHolder
+from loki_py.holders.repairer import Repairer
+from loki_py.holders.ring import HolderRing
 from loki_py.ring.encoding import encode
-from loki_py.ring.holders import HolderRing
 from loki_py.ring.identity import OwnIdentity
 from loki_py.ring.lifecycler import Lifecycler
 from loki_py.ring.settings import OwnInstance, RingSettings

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 from loki_py.api.auth.sites import Sites
 from loki_py.api.front import Front
-from loki_py.api.server import ApiServer
+from loki_py.api.server.application import ApiServer
 from loki_py.config.limits import Limits, StaticOverrides
 
 

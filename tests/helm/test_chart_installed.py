@@ -16,7 +16,7 @@ from helm_program import FOLDER, HelmFailed, helm, merged
 
 from launcher.ports import free_port
 from launcher.programs import start_listening
-from loki_py.app.stateful_set import is_scaled_away
+from loki_py.app.member.stateful_set import is_scaled_away
 from loki_py.config.schema import StatefulSetConfig
 
 pytestmark = [pytest.mark.nightly, pytest.mark.timeout(600)]

@@ -14,8 +14,8 @@ from loki_py.importing.options import FileOptions, NotALog, NoTimeFound, Unreada
 from loki_py.importing.pipeline import Import, ImportItem
 from loki_py.importing.sources import sources_of
 from loki_py.model.backfill import BackfillResult
-from loki_py.wire.push import PushDecoder
-from loki_py.wire.push_encoding import encode_push
+from loki_py.wire.push.decoder import PushDecoder
+from loki_py.wire.push.encoding import encode_push
 
 
 def item_of(name, batches_count, error=None, version=""):

@@ -13,8 +13,8 @@ from fakes.rings import joined
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.errors import LimitExceeded, ValidationFailed
 from loki_py.ingester.admission import AdmissionRules, admit
-from loki_py.ingester.generation import IngesterState
-from loki_py.ingester.stream_slots import NO_SLOT
+from loki_py.ingester.head.generation import IngesterState
+from loki_py.ingester.head.stream_slots import NO_SLOT
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet, token_of
 from loki_py.ring.lookup import EVERYTHING, build_table

@@ -16,7 +16,7 @@ from fakes.scans import batches_of
 from loki_py.chunks.pack.reader import Pack
 from loki_py.errors import DataUnreadable, DurabilityFailed, NotReady
 from loki_py.index.files import decode_index_file
-from loki_py.ingester import cutter
+from loki_py.ingester.blocks import cutter
 from loki_py.ingester.wal import log
 from loki_py.ingester.wal.segment_file import Disk
 from loki_py.model.batch import METADATA_COLUMNS_MAX
@@ -297,7 +297,7 @@ async def test_retain_period_starts_at_the_end_of_the_flush(tmp_path):
 
 async def test_large_stream_is_flushed_in_slices_of_time(tmp_path, monkeypatch):
     """A stream larger than a slice is sorted slice by slice, and ends up in order."""
-    monkeypatch.setattr("loki_py.ingester.flusher.SLICE_BYTES", 500)
+    monkeypatch.setattr("loki_py.ingester.flush.flusher.SLICE_BYTES", 500)
     rig = IngesterRig(tmp_path)
     rows = [(0, (i * 37) % 100, f"line {i:03d} " * 5) for i in range(100)]
     async with rig.ingester() as ingester:

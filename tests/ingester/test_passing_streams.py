@@ -1,7 +1,7 @@
 """Stream churn does not leak memory."""
 
-from loki_py.ingester.stream_slots import StreamSlots
-from loki_py.ingester.stream_table import TenantStreams
+from loki_py.ingester.head.stream_slots import StreamSlots
+from loki_py.ingester.head.stream_table import TenantStreams
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
 

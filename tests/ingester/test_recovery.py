@@ -3,7 +3,7 @@
 import numpy as np
 import pyarrow as pa
 
-from loki_py.ingester.generation import Generation, IngesterState
+from loki_py.ingester.head.generation import Generation, IngesterState
 from loki_py.ingester.recovery import UNCUT_HEADS_MAX, Replay
 from loki_py.ingester.wal.old_records import (
     EntriesRecord,

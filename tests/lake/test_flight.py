@@ -27,7 +27,7 @@ from bench.support.server import Server
 from launcher.ports import free_port
 from loki_py.client import FlightClient, RequestFailed
 from loki_py.errors import BodyTooLarge, ValidationFailed
-from loki_py.wire.push_arrow import decode_batch
+from loki_py.wire.push.arrow import decode_batch
 
 SPAN = {"start": MIDNIGHT - DAY, "end": MIDNIGHT + DAY}
 ENTRIES = list(entries_of())

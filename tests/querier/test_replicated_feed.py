@@ -9,11 +9,11 @@ from fakes.ingesters import FakeIngester, batch_of, following, rows_of
 from fakes.rings import joined
 
 from loki_py.errors import QuorumNotReached, Unavailable
+from loki_py.holders.read_quorum import ReadSet
 from loki_py.logql.parser import parse_selector
 from loki_py.querier.tail import replicated_feed, ticks
 from loki_py.querier.tail.replicated_feed import ReplicatedFeed
 from loki_py.ring.desc import InstanceState
-from loki_py.ring.replication import ReadSet
 from loki_py.scan.digests import keys_of
 
 A = {"app": "a"}

@@ -18,7 +18,7 @@ from loki_py.querier.result_cache import RESULT_AGE_S_MAX, ResultCache
 from loki_py.querier.service import Querier
 from loki_py.querier.sources.catalog import Sources
 from loki_py.scan.fragments import BatchFragment
-from loki_py.storage.cache import encode_value
+from loki_py.storage.cache.abc import encode_value
 
 S = 1_000_000_000
 NOW = 1_700_000_040 * S

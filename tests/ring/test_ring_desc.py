@@ -9,9 +9,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from loki_py.errors import CorruptData, UnknownVersion
+from loki_py.holders.encoding import decode_key, encode_key
 from loki_py.ring.desc import InstanceDesc, InstanceState
 from loki_py.ring.encoding import decode_instance, encode
-from loki_py.ring.holder_encoding import decode_key, encode_key
 
 ONE = InstanceDesc(
     "ingester-0",

@@ -8,10 +8,10 @@ from fakes.memory_kv import MemoryKv
 
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.errors import LokiError
-from loki_py.ring import kv_compaction
 from loki_py.ring.desc import InstanceState
 from loki_py.ring.heartbeats import Heartbeats
-from loki_py.ring.kv_compaction import KvCompaction
+from loki_py.ring.kv import compaction as kv_compaction
+from loki_py.ring.kv.compaction import KvCompaction
 from loki_py.ring.lifecycler import Lifecycler
 from loki_py.ring.settings import OwnInstance, RingSettings
 from loki_py.ring.watcher import RingWatcher

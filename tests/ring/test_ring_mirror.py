@@ -6,11 +6,11 @@ import pytest
 from fakes.rings import NS_PER_S, instance
 
 from loki_py.base.runtime.clock import ManualClock
+from loki_py.holders.desc import Repair, RepairMarker
+from loki_py.holders.encoding import encode_key
+from loki_py.holders.mirror import HolderMirror
 from loki_py.ring.desc import InstanceState
 from loki_py.ring.encoding import encode
-from loki_py.ring.holder_desc import Repair, RepairMarker
-from loki_py.ring.holder_encoding import encode_key
-from loki_py.ring.holder_mirror import HolderMirror
 from loki_py.ring.kv.abc import KvChange, KvEntry, KvListing
 from loki_py.ring.mirror import RingMirror
 from loki_py.ring.settings import RingSettings

@@ -26,7 +26,7 @@ VOUCHED_S = 30
 NARROWED_S = 75
 """Within this time after a flush, claims are removed that may be narrowed at all."""
 
-NARROWING = "ingester.claim_ledger.NARROWING_NS"
+NARROWING = "holders.claims.ledger.NARROWING_NS"
 
 NEW_VOUCHER_S = 13
 """Within this time, no snapshot of etcd that lacks a claim has a voucher any more."""

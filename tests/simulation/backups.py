@@ -16,7 +16,7 @@ from simulation.recovery import recover
 from simulation.steps import NODES, NotPossible, Violation, step
 from simulation.world import World
 
-from loki_py.app.backups import back_up_store
+from loki_py.backup.command import back_up_store
 from loki_py.errors import ConfigInvalid
 
 COPY_S_MAX = 0.05

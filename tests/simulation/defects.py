@@ -10,9 +10,9 @@ from unittest.mock import patch
 
 from loki_py.chunks.block.reader import BlockFile
 from loki_py.compaction.cleaning import Cleaner
-from loki_py.ingester.own_claims import OwnClaims
-from loki_py.ingester.repair import Repairer
-from loki_py.ingester.selection import HeadFragment
+from loki_py.holders.claims.own import OwnClaims
+from loki_py.holders.repairer import Repairer
+from loki_py.ingester.head.fragments import HeadFragment
 from loki_py.ingester.wal.segment_file import segment_numbers, segment_path
 from loki_py.scan.scopes import END_NS
 from loki_py.storage.listings import Position
@@ -91,64 +91,66 @@ DEFECTS: dict[str, dict[str, object]] = {
         "compaction.cleaning.Cleaner.erased": lambda _: frozenset()
     },
     # No repair starts when an ingester comes back with a different disk.
-    "empty-disk": {"ring.repairs.cause_of": lambda *_, **__: None},
+    "empty-disk": {"holders.repairs.cause_of": lambda *_, **__: None},
     # Entries are assumed to have the current replication factor, not the one they were
     # written with.
     "raised-factor": {
-        "ring.replication.placement_of": lambda _, configured: configured,
+        "holders.read_quorum.placement_of": lambda _, configured: configured,
         "ring.desc.Placement.covers": lambda *_: True,
         "ring.desc.Placement.weakest": lambda _before, now: now,
     },
     # A process serves calls that are meant for the previous owner of its address.
     "reused-address": {
-        "app.serving._ThisCallee.identity": property(lambda _: _Anybody())
+        "app.member.serving._ThisCallee.identity": property(lambda _: _Anybody())
     },
     "no-wal-fsync": {"ingester.wal.log.SegmentWriter._sync_now": lambda *_: None},
     "one-replica": {"distributor.quorum.quorum_of": lambda _: 1},
     # An ingester signs a repair marker before queriers can have seen its flush.
     "early-signature": {
-        "app.cluster.Repairer": lambda *a, **options: Repairer(
+        "app.member.cluster.Repairer": lambda *a, **options: Repairer(
             *a, **options | {"index_s": 0}
         )
     },
     "cache-key-without-tenant": {
-        "ingester.selection.HeadFragment.cache_key": property(
+        "ingester.head.fragments.HeadFragment.cache_key": property(
             lambda fragment: _key_of_head(fragment).partition("/")[2]
         )
     },
     # A push is acknowledged while its claim is still being written.
-    "late-claim": {"ingester.own_claims.OwnClaims.cover": _claim_later},
+    "late-claim": {"holders.claims.own.OwnClaims.cover": _claim_later},
     # A claim is narrowed as soon as the flush has ended.
     "early-dropped-claim": {
-        "app.ring_ingester.OwnClaims": lambda *a, **options: OwnClaims(
+        "app.member.ring_ingester.OwnClaims": lambda *a, **options: OwnClaims(
             *a, **options | {"index_lag_ns": 0}
         ),
-        "ingester.hot_tier.HotTier.is_visible": lambda *_: True,
+        "ingester.flush.hot_tier.HotTier.is_visible": lambda *_: True,
     },
     # Claims count without their voucher, so also those of a snapshot of etcd.
-    "unvouched-claims": {"cluster.claims.reader.has_voucher": lambda *_: True},
+    "unvouched-claims": {"holders.claims.reader.has_voucher": lambda *_: True},
     # A refresh assumes that no line is older than its last run.
     "no-late-lines": {"scan.versions.Version.changed_from_ns": lambda *_: END_NS},
     # Of two replicas that differ, the one with fewer entries is taken to lag.
     "lag-by-count": {"cluster.replicas.assignment.without_lagging": _longest_only},
-    "stale-worker-index": {"app.worker.WiredWorker.index_changed": lambda *_: None},
+    "stale-worker-index": {
+        "app.children.worker.WiredWorker.index_changed": lambda *_: None
+    },
     "stale-worker-deletes": {
-        "app.worker.WiredWorker.deletions_changed": lambda *_: None
+        "app.children.worker.WiredWorker.deletions_changed": lambda *_: None
     },
     "unchecked-store": {"storage.identity.CheckedStore._difference": lambda *_: ""},
     # An ingester trusts etcd, even if that was emptied or the disk was used alone.
-    "no-disk-history": {"ingester.history_files.HistoryFiles.read": lambda _: None},
+    "no-disk-history": {"holders.history_files.HistoryFiles.read": lambda _: None},
     # A backup takes on the state of its store, whatever that has lost.
     "mirroring-backup": {
-        "app.backup_losses.Comparison.check": lambda _: None,
-        "app.backup_losses.Comparison.losses": lambda *_: {},
+        "backup.losses.Comparison.check": lambda _: None,
+        "backup.losses.Comparison.losses": lambda *_: {},
     },
     # A lost pack undoes the merge that wrote it, but not later ones that have kept it.
     "undo-one-merge": {"compaction.cleaning.Cleaner._bring_back_sources": _undo_alone},
     # A flush counts as stored once its uploads were acknowledged.
     "believed-flush": {
-        "ingester.flusher.put_confirmed": lambda store, *what: store.put(*what),
-        "ingester.flush_checks.FlushChecks.absent": lambda *_, **__: set(),
+        "ingester.flush.flusher.put_confirmed": lambda store, *what: store.put(*what),
+        "ingester.flush.checks.FlushChecks.absent": lambda *_, **__: set(),
     },
     # A listing ends with the first page that has no token.
     "believed-listing": {"storage.listings.whole_listing": _pages_with_tokens},

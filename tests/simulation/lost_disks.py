@@ -10,7 +10,7 @@ from simulation.platform.scheduler import SCHEDULER
 from simulation.steps import NODES, NotPossible, Violation, in_cluster, step
 from simulation.world import World
 
-from loki_py.app.volumes import Volumes
+from loki_py.datadir.volumes import Volumes
 
 
 @step(1.5, node=NODES, how=ENDINGS, seconds=(0, 0, 20))

@@ -15,8 +15,8 @@ from simulation.steps import NODES, TENANTS, NotPossible, Violation, step, with_
 from simulation.world import World
 
 from loki_py.compaction.catalog import written_ns_of
-from loki_py.ingester.flush_records import FlushRecord, decode_record
-from loki_py.ingester.hot_tier import UNSEEN_NS_MAX
+from loki_py.ingester.blocks.flush_records import FlushRecord, decode_record
+from loki_py.ingester.flush.hot_tier import UNSEEN_NS_MAX
 
 DELAY_ROUNDS_MAX = 5
 MARGIN_NS = 10 * 10**9

@@ -10,7 +10,7 @@ from simulation.recovery import heal, recover
 from simulation.steps import NODES, NotPossible, Violation, in_cluster, step
 from simulation.world import World
 
-from loki_py.ingester.own_holder import REFRESH_NS
+from loki_py.holders.own import REFRESH_NS
 from loki_py.ring.mirror import GRACE_HEARTBEATS
 
 BUCKET = "common.storage.s3.bucketnames"

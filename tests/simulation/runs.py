@@ -50,9 +50,9 @@ REAL_S_MAX = 300
 """The real-time limit of a run; a run that takes longer is assumed to hang."""
 
 PRELOADED = (
-    "loki_py.app.serving",
+    "loki_py.app.member.serving",
     "loki_py.app.routes",
-    "loki_py.app.workers",
+    "loki_py.app.children.pool",
     "loki_py.api.push.lines_decoder",
     "anyio._backends._asyncio",
 )

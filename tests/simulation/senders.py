@@ -14,8 +14,8 @@ from loki_py.config.limits import StaticOverrides
 from loki_py.config.schema import Config
 from loki_py.config.syslog_schema import SyslogConfig
 from loki_py.config.units import print_time
-from loki_py.wire.push_advice import LINES_PATH
-from loki_py.wire.syslog_frames import Segment, StreamState
+from loki_py.wire.push.advice import LINES_PATH
+from loki_py.wire.syslog.frames import Segment, StreamState
 
 SYSLOG_S_MAX = 20.0
 """How long the writer may retry; the outcome then counts as unclear."""

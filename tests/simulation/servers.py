@@ -17,7 +17,7 @@ from simulation.platform.scheduler import SCHEDULER, Process, Signal
 from simulation.platform.services import BucketClient, EtcdClient, Memcached
 from simulation.worker_processes import WorkerProcess
 
-from loki_py.app.merge_process import workspace_of
+from loki_py.app.children.merge_process import workspace_of
 from loki_py.app.stop_deadline import STOP_S_MAX
 from loki_py.app.wiring import wire
 from loki_py.base.runtime.clock import SystemClock

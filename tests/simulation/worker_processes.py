@@ -8,7 +8,7 @@ from dataclasses import replace
 from simulation.platform.loop import Loop
 from simulation.platform.scheduler import SCHEDULER, Process
 
-from loki_py.app.worker import WiredWorker
+from loki_py.app.children.worker import WiredWorker
 from loki_py.base.runtime.logs import LogLevel
 from loki_py.workers.link import Link
 from loki_py.workers.pool import NewWorker, Setup

@@ -13,7 +13,7 @@ from fakes.waiting import until
 
 from bench.support.server import Server
 from launcher.ports import free_port
-from loki_py.storage.s3 import new_client
+from loki_py.storage.s3.store import new_client
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

@@ -22,9 +22,9 @@ from loki_py.config.storage_schema import GcsAccount, S3Config
 from loki_py.errors import Unavailable
 from loki_py.importing.buckets.addresses import NamedBucket
 from loki_py.storage.abc import StoreRefused
-from loki_py.storage.cloud_client import CloudClient
+from loki_py.storage.cloud.client import CloudClient
 from loki_py.storage.retries import BucketMetrics
-from loki_py.storage.s3 import S3Store
+from loki_py.storage.s3.store import S3Store
 
 pytestmark = pytest.mark.slow
 

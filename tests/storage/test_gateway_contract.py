@@ -23,10 +23,11 @@ from loki_py.config.loader import parse_config
 from loki_py.errors import ObjectNotFound, Unavailable
 from loki_py.importing.buckets.cloud import CloudBucket
 from loki_py.importing.buckets.s3 import S3Bucket
-from loki_py.storage import cloud_client, s3
 from loki_py.storage.abc import StoreRefused
 from loki_py.storage.buckets import buckets_of
-from loki_py.storage.s3_client import new_client
+from loki_py.storage.cloud import client as cloud_client
+from loki_py.storage.s3 import store as s3
+from loki_py.storage.s3.client import new_client
 
 pytestmark = pytest.mark.slow
 

@@ -8,12 +8,12 @@ import pytest
 from fakes.entry_batches import batch_of
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
-from loki_py.app import worker_settings
+from loki_py.app.children import worker_settings
 from loki_py.base.runtime.loop_lag import Load
 from loki_py.base.system.shared_memory import SharedMemory
 from loki_py.config.loader import parse_config
 from loki_py.errors import ConfigInvalid
-from loki_py.ingester.head_rows import HeadSection
+from loki_py.ingester.head.rows import HeadSection
 from loki_py.workers.metrics import Totals, samples_of, with_ended
 from loki_py.workers.quotas import QuotaTable
 from loki_py.workers.references import References

@@ -6,8 +6,8 @@ from functools import partial
 from hashlib import sha256
 from typing import NamedTuple
 
-from loki_py.api.auth.claims import JwtClaims, Roles
 from loki_py.api.auth.discovery import Discovery
+from loki_py.api.auth.jwt_claims import JwtClaims, Roles
 from loki_py.api.auth.keys import ALGORITHMS, Key, KeyFile, keys_for
 from loki_py.api.auth.rights import Principal
 from loki_py.base.runtime.clock import Clock

@@ -14,10 +14,10 @@ from urllib.parse import urljoin
 
 import msgspec
 
-from loki_py.api.auth.claims import Identity, JwtClaims
 from loki_py.api.auth.cookies import fits_cookie
 from loki_py.api.auth.discovery import FETCH_S_MAX, Discovery, Endpoints, tls_context_of
 from loki_py.api.auth.issuers import Issuer, KeyUnknown
+from loki_py.api.auth.jwt_claims import Identity, JwtClaims
 from loki_py.api.auth.rights import Principal
 from loki_py.api.auth.sessions import SESSION, Sessions, Signer
 from loki_py.api.auth.userinfo import UserInfo

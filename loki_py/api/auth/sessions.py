@@ -13,7 +13,7 @@ from typing import Generic, TypeVar
 
 import msgspec
 
-from loki_py.api.auth.claims import Identity, Roles
+from loki_py.api.auth.jwt_claims import Identity, Roles
 from loki_py.api.auth.rights import Principal
 from loki_py.base.encoding.typed_json import unpacked
 from loki_py.base.runtime.clock import Clock

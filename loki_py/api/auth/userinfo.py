@@ -6,8 +6,8 @@ from typing import Any
 
 import msgspec
 
-from loki_py.api.auth.claims import JwtClaims
 from loki_py.api.auth.discovery import DOCUMENT_BYTES_MAX
+from loki_py.api.auth.jwt_claims import JwtClaims
 from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.config.security_schema import check_secure_url
 

@@ -49,7 +49,7 @@ from loki_py.querier.requests import RangeRequest
 from loki_py.querier.service import Querier
 from loki_py.wire.flight_data import BatchReader, command_of, encode_data, ticket_of
 from loki_py.wire.label_text import check_count
-from loki_py.wire.push_arrow import FORMAT, decode_batch
+from loki_py.wire.push.arrow import FORMAT, decode_batch
 
 T = TypeVar("T")
 

@@ -18,7 +18,7 @@ from loki_py.api.push.handler import (
 from loki_py.distributor.backfill import Backfill
 from loki_py.distributor.sender import Origin
 from loki_py.model.backfill import BACKFILL_PATH, VERBATIM
-from loki_py.wire.push import PushDecoder
+from loki_py.wire.push.decoder import PushDecoder
 
 BACKFILL_ROUTES = {BACKFILL_PATH: "loki_api_v1_backfill"}
 

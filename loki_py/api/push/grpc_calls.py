@@ -25,8 +25,8 @@ from loki_py.errors import (
     IngestionRateExceeded,
     RequestRejected,
 )
-from loki_py.wire.otlp import PROTO_TYPE
-from loki_py.wire.otlp_responses import encode_export_response, encode_status
+from loki_py.wire.otlp.decoder import PROTO_TYPE
+from loki_py.wire.otlp.responses import encode_export_response, encode_status
 
 OTLP_ROUTE = "/opentelemetry.proto.collector.logs.v1.LogsService/Export"
 METHOD = "gRPC"

@@ -26,8 +26,8 @@ from loki_py.distributor.sender import NO_ORIGIN, Origin
 from loki_py.distributor.service import Distributor
 from loki_py.errors import IngestionRateExceeded, RequestRejected
 from loki_py.wire.bodies import Decoder
-from loki_py.wire.push import PushDecoder
-from loki_py.wire.push_advice import LEGACY_PATH, PUSH_PATH
+from loki_py.wire.push.advice import LEGACY_PATH, PUSH_PATH
+from loki_py.wire.push.decoder import PushDecoder
 
 PUSH_ROUTES = {
     PUSH_PATH: "loki_api_v1_push",

@@ -1,8 +1,8 @@
 """Decode large bodies in a separate process, so that other requests do not wait.
 
 Decoding some formats holds the GIL, for up to a second per 100 MB, so a thread would
-not help. The child process, `app/body_process.py`, starts on demand and exits when it
-is idle. It decodes one body at a time, and tenants take turns.
+not help. The child process, `app/children/body_process.py`, starts on demand and exits
+when it is idle. It decodes one body at a time, and tenants take turns.
 """
 
 import asyncio
@@ -11,14 +11,14 @@ from typing import Any
 
 from loki_py.base.encoding.expansion import Reserve
 from loki_py.base.runtime.scheduler import FairThreadPool
-from loki_py.base.system.worker import ChildLost, ChildProcess
+from loki_py.base.system.child_process import ChildLost, ChildProcess
 from loki_py.errors import Overloaded
 from loki_py.wire.bodies import DecodedPush, Decoder
 
 IDLE_S = 60.0
 """How long the child process may be idle before it is stopped."""
 
-MODULE = "loki_py.app.body_process"
+MODULE = "loki_py.app.children.body_process"
 
 
 class LargeBodies:

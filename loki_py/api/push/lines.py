@@ -33,8 +33,8 @@ from loki_py.distributor.sender import Origin, Sender
 from loki_py.distributor.service import Distributor
 from loki_py.errors import IngestionRateExceeded, RequestRejected
 from loki_py.wire.label_text import check_count
-from loki_py.wire.push_advice import LINES_PATH
-from loki_py.wire.push_columns import COUNTS_MAX
+from loki_py.wire.push.advice import LINES_PATH
+from loki_py.wire.push.columns import COUNTS_MAX
 
 if TYPE_CHECKING:
     from loki_py.api.push.lines_decoder import DecodedLines

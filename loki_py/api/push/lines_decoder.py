@@ -26,7 +26,7 @@ from loki_py.importing.times.file_times import FILE_TIME
 from loki_py.model.batch import EntryBatch, concat
 from loki_py.model.labels import LabelSet
 from loki_py.wire.label_text import check_count
-from loki_py.wire.push_columns import COUNTS_MAX
+from loki_py.wire.push.columns import COUNTS_MAX
 
 CHUNK_BYTES = 256 << 10
 

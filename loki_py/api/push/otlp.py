@@ -17,9 +17,9 @@ from loki_py.config.limits import Overrides
 from loki_py.config.otlp import DefaultOtlpRules
 from loki_py.distributor.sender import Origin
 from loki_py.distributor.service import Distributor
-from loki_py.wire.otlp import FORMAT, OtlpDecoder
-from loki_py.wire.otlp_responses import encode_status
-from loki_py.wire.push_advice import OTLP_PATH
+from loki_py.wire.otlp.decoder import FORMAT, OtlpDecoder
+from loki_py.wire.otlp.responses import encode_status
+from loki_py.wire.push.advice import OTLP_PATH
 
 OTLP_ROUTES = {OTLP_PATH: "otlp_v1_logs", "/v1/logs": "v1_logs"}
 UNAUTHORIZED = 401

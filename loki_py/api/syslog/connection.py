@@ -12,7 +12,7 @@ import ssl
 import time
 
 from loki_py.api.syslog.inbox import Inbox
-from loki_py.wire.syslog_frames import Segment, StreamState
+from loki_py.wire.syslog.frames import Segment, StreamState
 
 READ_BYTES = 64 << 10
 

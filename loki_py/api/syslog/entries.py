@@ -13,8 +13,8 @@ from loki_py.api.syslog.times import are_storable, times_of
 from loki_py.config.limits import Limits
 from loki_py.config.syslog_schema import SyslogConfig
 from loki_py.config.zones import parse_zone
-from loki_py.distributor.level_words import SYSLOG
-from loki_py.distributor.levels import detector_of
+from loki_py.distributor.enrich.level_words import SYSLOG
+from loki_py.distributor.enrich.levels import detector_of
 from loki_py.importing.assembly import DistinctTimes
 from loki_py.importing.times.names import ZONE_ABBREVIATIONS
 from loki_py.model.batch import (
@@ -28,8 +28,8 @@ from loki_py.model.batch import (
 from loki_py.model.levels import DETECTED_LEVEL
 from loki_py.model.results import Mask
 from loki_py.wire.metadata import metadata_columns
-from loki_py.wire.syslog_frames import Frames, Segment, frames_of
-from loki_py.wire.syslog_messages import Messages, messages_of
+from loki_py.wire.syslog.frames import Frames, Segment, frames_of
+from loki_py.wire.syslog.messages import Messages, messages_of
 
 _FACILITIES = (
     "kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron",

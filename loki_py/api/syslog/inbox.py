@@ -5,7 +5,7 @@ import contextlib
 from collections import deque
 from collections.abc import Callable
 
-from loki_py.wire.syslog_frames import Segment
+from loki_py.wire.syslog.frames import Segment
 
 BATCH_BYTES = 512 << 10
 """A batch takes about this much from connections, and as much from datagrams."""

@@ -12,7 +12,7 @@ from loki_py.importing.times.stamps import OFFSET_STEP_S
 from loki_py.importing.times.zones import offsets_at
 from loki_py.model.batch import Timestamps
 from loki_py.model.results import Mask
-from loki_py.wire.syslog_messages import NAMED_ZONE, NO_ZONE, Messages
+from loki_py.wire.syslog.messages import NAMED_ZONE, NO_ZONE, Messages
 
 AGE_SHARE_MAX = 0.9
 """The share of a limit on age that is used, because a message may wait to be stored."""

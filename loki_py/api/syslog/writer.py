@@ -15,7 +15,7 @@ from loki_py.config.schema import Config
 from loki_py.distributor.sender import Origin
 from loki_py.distributor.service import Distributor
 from loki_py.errors import IngestionRateExceeded, RequestRejected, Unavailable
-from loki_py.wire.syslog_frames import Segment
+from loki_py.wire.syslog.frames import Segment
 
 FORMAT = "syslog"
 ERROR_CHARS_MAX = 500

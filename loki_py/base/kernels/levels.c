@@ -1,4 +1,4 @@
-/* Detect the log level of each line, from a field or a word (distributor/levels.py).
+/* Detect the log level of each line, from a field or a word (distributor/enrich/levels.py).
  *
  * A level that labels or metadata state is only normalized; its line is not read. But if it is a
  * default, such as syslog's priority, a field or the line's own header takes precedence.

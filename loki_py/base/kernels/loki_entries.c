@@ -1,4 +1,4 @@
-/* Read the symbols and entries of one of Loki's chunks (importing/loki_chunks.py).
+/* Read the symbols and entries of one of Loki's chunks (importing/loki/chunks.py).
  *
  *     symbols := text*                            text = length:varint u8[length]
  *     entries := (ns:zigzag line:text [bytes:varint pairs:varint (name:varint value:varint)*])*

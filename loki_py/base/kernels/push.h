@@ -1,4 +1,4 @@
-/* The output columns of the push decoders (wire/push_columns.py).
+/* The output columns of the push decoders (wire/push/columns.py).
  *
  * Streams, rows and metadata pairs beyond the capacity (`room`) are still counted, but overwrite a
  * single spare slot. The caller then retries with larger buffers. */

@@ -1,4 +1,4 @@
-/* Decode the JSON body of a push into columns (wire/push_columns.py):
+/* Decode the JSON body of a push into columns (wire/push/columns.py):
  *
  *     {"streams": [{"stream": {name: text}, "values": [[ns, line], …]}, …]}
  *

@@ -1,4 +1,4 @@
-/* Arrange the metadata pairs of decoded pushes as columns (wire/push_columns.py).
+/* Arrange the metadata pairs of decoded pushes as columns (wire/push/columns.py).
  *
  * All columns form one Arrow string array, in which cell `column * rows + row` has a row's value.
  * Columns are ordered by the first use of their names. If a row has a name twice, the last value

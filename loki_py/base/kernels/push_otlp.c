@@ -1,4 +1,4 @@
-/* Decode an OTLP request for logs in protobuf into columns (wire/otlp_proto.py).
+/* Decode an OTLP request for logs in protobuf into columns (wire/otlp/proto.py).
  *
  *     request := 1:group*             group := 1:resource 2:scope_logs*
  *     scope_logs := 1:scope 2:record*

@@ -1,4 +1,4 @@
-/* Decode the protobuf body of a push into columns; wire/push_proto.py has its grammar.
+/* Decode the protobuf body of a push into columns; wire/push/proto.py has its grammar.
  *
  * Unknown fields are skipped. If a field occurs twice, the last one wins. */
 #include "proto.h"

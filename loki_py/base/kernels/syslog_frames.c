@@ -1,4 +1,4 @@
-/* Find the messages in received bytes; wire/syslog_frames.py has the grammar. */
+/* Find the messages in received bytes; wire/syslog/frames.py has the grammar. */
 #include "syslog_times.h"
 
 enum { COUNT_DIGITS_MAX = 9, PRIORITY_BYTES_MAX = 5, HEADER_BYTES_MAX = 1024 };

@@ -1,4 +1,4 @@
-/* Parse syslog messages into columns; wire/syslog_messages.py has the grammar.
+/* Parse syslog messages into columns; wire/syslog/messages.py has the grammar.
  *
  * No message is invalid: what is not recognized stays in its line. */
 #include "push.h"

@@ -1,5 +1,5 @@
 """Files and system calls. Everything here blocks.
 
 Reading order: `resources`, `linux`, `folders`, `durable_files`, `mapped_file`,
-`worker`, `shared_memory`, `authorities`, `ownership`, `listening`, `extras`.
+`child_process`, `shared_memory`, `authorities`, `ownership`, `listening`, `extras`.
 """

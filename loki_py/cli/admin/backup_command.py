@@ -18,7 +18,7 @@ from loki_py.cli.options import argument, option
 from loki_py.cli.terminal import say, shown
 
 if TYPE_CHECKING:
-    from loki_py.storage.backup import Copied
+    from loki_py.backup.staging import Copied
 
 LOSSES_SHOWN_MAX = 1_000
 
@@ -35,8 +35,8 @@ def backup(
     ] = False,
 ) -> None:
     """Copy a store, also while it runs, to a directory that a store can start on."""
-    from loki_py.app.backups import back_up_store  # noqa: PLC0415  # quick start
-    from loki_py.app.permissions import create_privately  # noqa: PLC0415
+    from loki_py.backup.command import back_up_store  # noqa: PLC0415  # quick start
+    from loki_py.datadir.permissions import create_privately  # noqa: PLC0415
 
     next_s = time.monotonic() + PROGRESS_S
 

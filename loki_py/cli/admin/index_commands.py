@@ -52,7 +52,7 @@ def verify(
     expand_env: ExpandEnv = False,
 ) -> None:
     """Check a bucket or directory against its index and checksums; change nothing."""
-    from loki_py.app.store_checks import verify_all  # noqa: PLC0415  # quick start
+    from loki_py.app.checks.store_checks import verify_all  # noqa: PLC0415  # quick start
 
     if tenants and "://" in tenants[0] and not bucket:  # no tenant has a slash
         bucket, *tenants = tenants
@@ -94,7 +94,7 @@ def rebuild(
     expand_env: ExpandEnv = False,
 ) -> None:
     """Make the index match the packs; no server may write to the store."""
-    from loki_py.app.store_checks import rebuild_all  # noqa: PLC0415  # quick start
+    from loki_py.app.checks.store_checks import rebuild_all  # noqa: PLC0415  # quick start
 
     settings = settings_of(config, data_dir, assignments, bucket, expand_env=expand_env)
     has_problems = False

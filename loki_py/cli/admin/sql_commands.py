@@ -61,7 +61,7 @@ def sql(
     require_extra("lake", "duckdb", "fsspec", needed_by="loki-py sql")
     import duckdb  # noqa: PLC0415
 
-    from loki_py.app.store_checks import sql_database  # noqa: PLC0415
+    from loki_py.app.checks.store_checks import sql_database  # noqa: PLC0415
 
     settings = settings_of(config, data_dir, assignments, bucket)
     with sql_database(settings, org_id) as (database, table, pending, has_unflushed):

@@ -189,7 +189,7 @@ def loki(
 ) -> None:
     """Import Loki's stored logs with their tenants; Loki's files are not changed."""
     from loki_py.cli.ingest import importer, loki_import  # noqa: PLC0415  # quick start
-    from loki_py.importing.loki_catalog import ImportSelection  # noqa: PLC0415
+    from loki_py.importing.loki.catalog import ImportSelection  # noqa: PLC0415
 
     found = loki_import.find(
         source,

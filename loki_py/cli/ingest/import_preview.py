@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 from loki_py.cli.terminal import shown
 from loki_py.config.limits import Limits
 from loki_py.config.units import print_time
-from loki_py.distributor.level_words import LEVELS, UNKNOWN
-from loki_py.distributor.levels import detector_of
+from loki_py.distributor.enrich.level_words import LEVELS, UNKNOWN
+from loki_py.distributor.enrich.levels import detector_of
 from loki_py.importing.notes import Notes
 from loki_py.importing.options import NotALog, Unreadable
 from loki_py.importing.pipeline import ImportItem

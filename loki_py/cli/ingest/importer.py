@@ -25,7 +25,7 @@ from loki_py.importing.checkpoints import Checkpoints, default_folder
 from loki_py.importing.pipeline import Import, ImportItem, Totals
 from loki_py.model.backfill import BACKFILL_PATH, RETENTION, VERBATIM, BackfillResult
 from loki_py.model.batch import EntryBatch
-from loki_py.wire.push_encoding import encode_push
+from loki_py.wire.push.encoding import encode_push
 
 RETRIES = 10
 

@@ -10,9 +10,9 @@ import typer
 from loki_py.base.encoding.checksum import crc32c
 from loki_py.cli.terminal import say
 from loki_py.config.units import print_time
-from loki_py.importing.loki_bucket import ChunkReader, objects_of
-from loki_py.importing.loki_catalog import ChunkCatalog, DayChunks, ImportSelection
-from loki_py.importing.loki_days import batches_of_day
+from loki_py.importing.loki.bucket import ChunkReader, objects_of
+from loki_py.importing.loki.catalog import ChunkCatalog, DayChunks, ImportSelection
+from loki_py.importing.loki.days import batches_of_day
 from loki_py.importing.options import Unreadable
 from loki_py.importing.pipeline import ImportItem
 

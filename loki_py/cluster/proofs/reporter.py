@@ -12,16 +12,16 @@ from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import TaskService
 from loki_py.base.time_units import MINUTE_NS, NS_PER_S
+from loki_py.cluster.proofs import reports
 from loki_py.cluster.proofs.addresses import PROBE_S_MAX, AddressProbes
 from loki_py.cluster.proofs.ignored_tenants import IgnoredTenants
+from loki_py.cluster.proofs.reports import Misconfiguration
 from loki_py.cluster.proofs.security import SecurityProof
 from loki_py.cluster.proofs.store import StoreProof
 from loki_py.errors import LokiError
-from loki_py.ring import reports
+from loki_py.holders.ring import HolderRing
 from loki_py.ring.desc import InstanceState, Report
-from loki_py.ring.holders import HolderRing
 from loki_py.ring.lifecycler import Lifecycler
-from loki_py.ring.reports import Misconfiguration
 from loki_py.ring.watcher import RingWatcher
 
 TICK_S = 1.0

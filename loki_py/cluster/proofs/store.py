@@ -17,12 +17,12 @@ from loki_py.base.runtime.clock import Clock, new_ulid
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import TaskService, backoff_s, in_own_thread
 from loki_py.base.time_units import NS_PER_S
+from loki_py.cluster.proofs.reports import older_writers_count
 from loki_py.errors import LokiError, Unavailable, ValidationFailed
 from loki_py.ring.kv.abc import KvStore, RevisionConflict
 from loki_py.ring.kv.notifications import Notifications
 from loki_py.ring.lifecycler import Lifecycler
 from loki_py.ring.mirror import GRACE_HEARTBEATS
-from loki_py.ring.reports import older_writers_count
 from loki_py.ring.watcher import RingWatcher
 from loki_py.storage.identity import (
     CheckedStore,

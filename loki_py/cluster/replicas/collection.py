@@ -10,11 +10,11 @@ from dataclasses import KW_ONLY, dataclass, field, replace
 from typing import Any, Generic, Protocol, TypeVar
 
 from loki_py.errors import LokiError, RequestRejected
-from loki_py.ring.affected import Affected, affected_by
-from loki_py.ring.claims import Claims
+from loki_py.holders.affected import Affected, affected_by
+from loki_py.holders.claims.desc import Claims
+from loki_py.holders.desc import Key, Tenure
+from loki_py.holders.read_quorum import ReadOutcome, ReadSet, ReadTracker
 from loki_py.ring.desc import InstanceDesc
-from loki_py.ring.holder_desc import Key, Tenure
-from loki_py.ring.replication import ReadOutcome, ReadSet, ReadTracker
 
 T = TypeVar("T")
 

@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from loki_py.base.runtime.logs import logger_of
 from loki_py.cluster.protocols import LocalCopies
 from loki_py.errors import LokiError
+from loki_py.holders.ring import HolderRing
 from loki_py.ring.desc import InstanceDesc
-from loki_py.ring.holders import HolderRing
 
 log = logger_of("compactor")
 

@@ -38,12 +38,12 @@ from loki_py.cluster.replicas.collection import (
     Collector,
 )
 from loki_py.errors import IngestersAbsent
+from loki_py.holders.affected import WHY_UNKNOWN
+from loki_py.holders.read_quorum import ReadOutcome, ReadSet, ReadTracker
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Conditions
 from loki_py.model.partial_responses import WARNING_PREFIX
-from loki_py.ring.affected import WHY_UNKNOWN
 from loki_py.ring.desc import InstanceDesc
-from loki_py.ring.replication import ReadOutcome, ReadSet, ReadTracker
 from loki_py.scan.fragments import Fragment
 from loki_py.scan.spec import Scan, Skipped
 from loki_py.scan.versions import joined_changes

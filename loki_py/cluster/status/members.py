@@ -4,8 +4,8 @@ from collections.abc import Collection
 from typing import Literal, NamedTuple
 
 from loki_py.base.time_units import NS_PER_S
+from loki_py.cluster.proofs.reports import current
 from loki_py.ring.desc import InstanceDesc, InstanceState, RingDesc
-from loki_py.ring.reports import current
 from loki_py.ring.tokens import shares_of
 
 NEW_NS = 15 * NS_PER_S

@@ -7,12 +7,12 @@ import msgspec
 
 from loki_py.base.time_units import NS_PER_S
 from loki_py.cluster.status.members import ListedMember
+from loki_py.cluster.status.ring_status import UNKNOWN_RELEASE, ClusterStatus
 from loki_py.config.units import print_duration
+from loki_py.holders.affected import Affected
 from loki_py.model.problems import KINDS, Kind, Problem, in_order, listed
 from loki_py.model.process_status import CompactorStatus, DiskUsage, ProcessStatus
-from loki_py.ring.affected import Affected
 from loki_py.ring.lookup import quorum_of
-from loki_py.ring.status import UNKNOWN_RELEASE, ClusterStatus
 
 
 class Answers(NamedTuple):

@@ -8,12 +8,17 @@ from dataclasses import dataclass
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.time_units import HOUR_NS, NS_PER_S
+from loki_py.cluster.proofs.reports import Misconfiguration, current
 from loki_py.cluster.status.members import ListedMember, members_of
+from loki_py.cluster.status.ring_status import (
+    ClusterStatus,
+    losses_in,
+    releases_of,
+    repairs_in,
+)
+from loki_py.holders.ring import HolderRing
 from loki_py.ring.heartbeats import Heartbeats
-from loki_py.ring.holders import HolderRing
 from loki_py.ring.identity import OwnIdentity
-from loki_py.ring.reports import Misconfiguration, current
-from loki_py.ring.status import ClusterStatus, losses_in, releases_of, repairs_in
 from loki_py.ring.watcher import RingWatcher
 
 COMPACTOR_EXPECTED_NS = HOUR_NS

@@ -13,12 +13,12 @@ from loki_py.cluster.protocols import WithWarnings
 from loki_py.cluster.status.calls import OwnProcess, StatusCalls
 from loki_py.cluster.status.members import ListedMember
 from loki_py.cluster.status.overview import Answers, Overview, overview_of
+from loki_py.cluster.status.ring_status import ClusterStatus
 from loki_py.cluster.status.tenants import TenantIngester, TenantsStatus
 from loki_py.errors import LokiError
 from loki_py.model.problems import listed
 from loki_py.model.refusals import Refusal, summed
 from loki_py.ring.desc import InstanceDesc
-from loki_py.ring.status import ClusterStatus
 from loki_py.wire import messages as wire
 from loki_py.wire.messages import Header
 

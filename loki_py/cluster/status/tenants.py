@@ -10,10 +10,10 @@ import msgspec
 
 from loki_py.cluster.protocols import InstanceLost
 from loki_py.cluster.replicas.collection import ClaimSource
-from loki_py.ring.affected import Affected, affected_by
-from loki_py.ring.holders import HolderRing
+from loki_py.holders.affected import Affected, affected_by
+from loki_py.holders.read_quorum import ReadOutcome, ReadTracker
+from loki_py.holders.ring import HolderRing
 from loki_py.ring.lookup import ReplicaTable
-from loki_py.ring.replication import ReadOutcome, ReadTracker
 
 UNKNOWN = "unknown"
 

@@ -27,7 +27,7 @@ PLACEMENT_KEY = "loki-py-placement"
 
 RING_KEY = "loki-py-ring"
 """The metadata key for the version of the holder keys that a read relies on; see
-`ring.views`."""
+`holders.stamps`."""
 
 KEEPALIVE_MS = 10_000
 KEEPALIVE_TIMEOUT_MS = 5_000

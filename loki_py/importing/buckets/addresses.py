@@ -13,7 +13,7 @@ from loki_py.config.storage_schema import S3Config
 from loki_py.errors import ConfigInvalid, LokiError, ObjectNotFound
 from loki_py.importing.buckets.abc import SourceBucket, Version, VersionFile
 from loki_py.importing.buckets.cloud import CloudBucket
-from loki_py.storage.cloud_client import DEFAULT_ACCOUNTS, CloudClient
+from loki_py.storage.cloud.client import DEFAULT_ACCOUNTS, CloudClient
 
 SCHEMES = ("s3://", "az://", "gs://")
 
@@ -60,7 +60,7 @@ def _s3_bucket_of(name: str, endpoint: str) -> SourceBucket:
     from botocore.config import Config
 
     from loki_py.importing.buckets.s3 import S3Bucket
-    from loki_py.storage.s3_client import client_with
+    from loki_py.storage.s3.client import client_with
     # ruff: enable[PLC0415]
 
     if endpoint and "://" not in endpoint:

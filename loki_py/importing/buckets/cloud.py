@@ -7,8 +7,8 @@ from itertools import islice
 
 from loki_py.errors import ObjectNotFound
 from loki_py.importing.buckets.abc import SourceDenied, Version
-from loki_py.storage.cloud_client import PAGE_KEYS, CloudClient
-from loki_py.storage.cloud_responses import CloudError, CloudObject
+from loki_py.storage.cloud.client import PAGE_KEYS, CloudClient
+from loki_py.storage.cloud.responses import CloudError, CloudObject
 
 
 @dataclass(frozen=True, slots=True)

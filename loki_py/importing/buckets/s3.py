@@ -16,7 +16,7 @@ from loki_py.errors import ObjectNotFound, TruncatedData, Unavailable
 from loki_py.importing.buckets.abc import RANGE_BYTES, SourceDenied, Version
 from loki_py.importing.options import Unreadable
 from loki_py.storage.listings import Page, Position, whole_listing
-from loki_py.storage.s3_client import (
+from loki_py.storage.s3.client import (
     NO_RESPONSE,
     code_of,
     head_of,
@@ -24,7 +24,7 @@ from loki_py.storage.s3_client import (
     read_body,
     status_of,
 )
-from loki_py.storage.s3_codes import BUSY_CODES, MISSING_CODES
+from loki_py.storage.s3.codes import BUSY_CODES, MISSING_CODES
 
 TRIES_MAX = 3
 

@@ -27,9 +27,9 @@ from loki_py.config.storage_schema import S3Config
 from loki_py.errors import LokiError
 from loki_py.importing.buckets.s3 import aws_errors
 from loki_py.importing.feeder.service import Feeder
-from loki_py.storage.aws_clients import client_of, default_authorities
-from loki_py.storage.aws_credentials import session_of
-from loki_py.storage.s3_client import FALLBACK_REGION
+from loki_py.storage.s3.aws_clients import client_of, default_authorities
+from loki_py.storage.s3.aws_credentials import session_of
+from loki_py.storage.s3.client import FALLBACK_REGION
 
 MESSAGES_MAX = 10
 """Maximum messages in flight; also the most that SQS returns per call."""

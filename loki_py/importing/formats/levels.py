@@ -1,13 +1,13 @@
 """Read levels that are not in an entry's line, such as those of a table's column.
 
 The store finds a level in the line itself, as it does for a push. The spellings and
-numbers here are the same: those of `distributor.level_words`.
+numbers here are the same: those of `distributor.enrich.level_words`.
 """
 
 import polars as pl
 
 from loki_py.config.limits import Limits
-from loki_py.distributor.level_words import (
+from loki_py.distributor.enrich.level_words import (
     EXTENDED_CODE_OF_VALUE,
     EXTENDED_SCALES,
     LEVELS,
@@ -15,7 +15,7 @@ from loki_py.distributor.level_words import (
     SYSLOG,
     NumberScale,
 )
-from loki_py.distributor.levels import detector_of
+from loki_py.distributor.enrich.levels import detector_of
 from loki_py.importing.assembly import arrow_of
 from loki_py.importing.formats.time_fields import Columns, named_first, words_of
 from loki_py.importing.notes import Notes

@@ -18,7 +18,7 @@ from loki_py.importing.notes import Notes, Skip
 from loki_py.importing.options import Unreadable
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
-from loki_py.wire.otlp import JSON_TYPE, PROTO_TYPE, OtlpDecoder
+from loki_py.wire.otlp.decoder import JSON_TYPE, PROTO_TYPE, OtlpDecoder
 
 REQUEST_BYTES_MAX = 64 << 20
 EXPANDED_BYTES_MAX = 512 << 20

@@ -7,7 +7,7 @@ from functools import cache
 import numpy as np
 import polars as pl
 
-from loki_py.distributor.level_words import EXTENDED_WORDS
+from loki_py.distributor.enrich.level_words import EXTENDED_WORDS
 from loki_py.importing.times.formats import (
     AT_START,
     COLOUR,

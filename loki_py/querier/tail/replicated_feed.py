@@ -28,12 +28,12 @@ from loki_py.cluster.protocols import EntryFeed, InstanceLost, NewEntries, Subsc
 from loki_py.cluster.replicas.collection import ClaimSource
 from loki_py.cluster.replicas.source import ReadRing
 from loki_py.errors import LokiError, QuorumNotReached
+from loki_py.holders.desc import Tenure
+from loki_py.holders.read_quorum import ReadOutcome, ReadTracker
 from loki_py.model.batch import EntryBatch
 from loki_py.model.selector_index import Followed
 from loki_py.querier.tail import ticks
 from loki_py.ring.desc import InstanceDesc, InstanceState
-from loki_py.ring.holder_desc import Tenure
-from loki_py.ring.replication import ReadOutcome, ReadTracker
 from loki_py.scan.digests import NO_KEYS, Keys, keys_of
 
 POLL_S = 0.5

@@ -1,5 +1,5 @@
 """The shared key-value store of the rings.
 
 Reading order: `abc` (the interface), `etcd`, `notifications` (broadcasts changes to all
-processes).
+processes), `compaction` (discards old versions).
 """

@@ -7,8 +7,13 @@ from fakes.rings import NS_PER_S, instance, ring_of
 
 from loki_py.api.admin.ring_pages import ring_html, ring_json
 from loki_py.cluster.status.overview import Answers, overview_of
+from loki_py.cluster.status.ring_status import (
+    ClusterStatus,
+    PossibleLoss,
+    Release,
+    RunningRepair,
+)
 from loki_py.ring.desc import InstanceState
-from loki_py.ring.status import ClusterStatus, PossibleLoss, Release, RunningRepair
 
 TIMEOUT_NS = 60 * NS_PER_S
 NOW_NS = 1_700_000_000 * NS_PER_S

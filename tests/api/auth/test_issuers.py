@@ -8,9 +8,9 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from loki_py.api.auth.access import Guard
-from loki_py.api.auth.claims import Roles
 from loki_py.api.auth.gates import Access, Gate
 from loki_py.api.auth.issuers import Issuer, JwtVerifier
+from loki_py.api.auth.jwt_claims import Roles
 from loki_py.api.auth.keys import KeyFile
 from loki_py.api.auth.tenants import Tenancy
 from loki_py.api.auth.tokens import TokenRegistry

@@ -6,8 +6,8 @@ import random
 import pytest
 
 from loki_py.api.auth.access import Guard
-from loki_py.api.auth.claims import Roles
 from loki_py.api.auth.gates import Access, Gate
+from loki_py.api.auth.jwt_claims import Roles
 from loki_py.api.auth.rights import Grant, Principal, selector_of
 from loki_py.api.auth.tenants import Tenancy
 from loki_py.cli.settings import verify

@@ -29,8 +29,8 @@ from loki_py.errors import ClientGone, Overloaded
 from loki_py.importing.formats import otlp_files
 from loki_py.importing.notes import Notes
 from loki_py.wire.label_cache import LabelCache
-from loki_py.wire.push_arrow import decode_batch
-from loki_py.wire.push_proto import ProtoDecoder
+from loki_py.wire.push.arrow import decode_batch
+from loki_py.wire.push.proto import ProtoDecoder
 
 DECOMPRESSED = "limit: 33554432 bytes; see distributor.max_decompressed_size"
 IN_FLIGHT = "limit: 67108864 bytes; see distributor.max_inflight_size"

@@ -13,7 +13,7 @@ from loki_py.api.push.bodies import SMALL_BYTES_MAX, PushCaps
 from loki_py.api.push.large_bodies import LargeBodies
 from loki_py.errors import BodyTooLarge, Overloaded, ValidationFailed
 from loki_py.wire.bodies import DecodedPush
-from loki_py.wire.push import PushDecoder
+from loki_py.wire.push.decoder import PushDecoder
 
 FORMAT = {"content_type": "application/json", "content_encoding": "gzip"}
 DECODED_MAX = 16 << 20

@@ -9,7 +9,7 @@ from loki_py.api.push.lines_decoder import decode_lines
 from loki_py.api.push.lines_parameters import LinesParameters
 from loki_py.config.limits import Limits
 from loki_py.errors import ValidationFailed
-from loki_py.wire.push import PushDecoder
+from loki_py.wire.push.decoder import PushDecoder
 
 S = 10**9
 TEN_NS = 1_709_287_200 * S  # 2024-03-01T10:00:00Z

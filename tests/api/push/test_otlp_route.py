@@ -15,7 +15,7 @@ from loki_py.base.runtime.clock import SystemClock
 from loki_py.base.runtime.metrics import RequestMetrics, new_registry
 from loki_py.config.limits import StaticOverrides
 from loki_py.errors import DurabilityFailed, LimitExceeded, ValidationFailed
-from loki_py.wire.otlp_responses import encode_status
+from loki_py.wire.otlp.responses import encode_status
 
 ONE_RECORD = json.dumps(
     {"resourceLogs": [{"scopeLogs": [{"logRecords": [{"timeUnixNano": "1"}]}]}]}

@@ -11,7 +11,7 @@ from loki_py.api.syslog.streams import IDLE_NS
 from loki_py.base.time_units import HOUR_NS
 from loki_py.config.limits import Limits
 from loki_py.config.syslog_schema import SyslogConfig
-from loki_py.wire.syslog_frames import FURTHER_LINES_NS_MAX, Segment, StreamState
+from loki_py.wire.syslog.frames import FURTHER_LINES_NS_MAX, Segment, StreamState
 
 TIME, SENDER = "2024-03-01T10:00:00Z", "192.0.2.1"
 

@@ -14,7 +14,7 @@ from loki_py.cluster.proofs.ignored_tenants import IgnoredTenants
 from loki_py.cluster.proofs.reporter import Reporter
 from loki_py.cluster.proofs.security import SecurityProof
 from loki_py.cluster.protocols import InstanceLost
-from loki_py.ring.holders import HolderRing
+from loki_py.holders.ring import HolderRing
 from loki_py.ring.lifecycler import Lifecycler
 from loki_py.ring.settings import OwnInstance, RingSettings
 from loki_py.ring.watcher import RingWatcher

@@ -7,7 +7,7 @@ from fakes.memory_store import MemoryStore
 
 from loki_py.app.credentials import Credentials
 from loki_py.app.environment import SYSTEM
-from loki_py.app.member_settings import shared_settings
+from loki_py.app.member.settings import shared_settings
 from loki_py.app.wiring import _base_of
 from loki_py.base.runtime.metrics import new_registry
 from loki_py.base.runtime.reloading import ReloadStatus

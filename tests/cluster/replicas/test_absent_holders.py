@@ -15,11 +15,11 @@ from loki_py.cluster.replicas import collection
 from loki_py.cluster.replicas.source import PATTERNS_WARNING, ReplicatedSource
 from loki_py.cluster.status.tenants import TenantsStatus
 from loki_py.errors import IngestersAbsent, QuorumNotReached, Unavailable
+from loki_py.holders import affected
+from loki_py.holders.desc import Repair, RepairMarker
+from loki_py.holders.read_quorum import ReadSet
 from loki_py.querier.tail import replicated_feed
 from loki_py.querier.tail.replicated_feed import ReplicatedFeed
-from loki_py.ring import affected
-from loki_py.ring.holder_desc import Repair, RepairMarker
-from loki_py.ring.replication import ReadSet
 from loki_py.ring.settings import RingSettings
 from loki_py.scan.spec import Scan
 

@@ -16,10 +16,10 @@ from loki_py.base.runtime.clock import ManualClock
 from loki_py.cluster.replicas.copies import ReplicatedCopies
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.config.schema import Config
+from loki_py.holders.read_quorum import ReadSet
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.service import Ingester, IngesterSettings
 from loki_py.ring.desc import InstanceDesc, InstanceState
-from loki_py.ring.replication import ReadSet
 
 LAG_NS = 35 * 10**9
 MEMBERS = tuple(InstanceDesc(name, "", InstanceState.ACTIVE) for name in "ab")

@@ -13,12 +13,12 @@ from fakes.served import served
 from loki_py.base.runtime.clock import SystemClock
 from loki_py.cluster.protocols import Selection
 from loki_py.cluster.replicas.source import ReplicatedSource
+from loki_py.holders.read_quorum import ReadSet
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import LogPlan
 from loki_py.logql.query_spec import LeafSpec, QuerySpec
 from loki_py.model.batch import concat
 from loki_py.querier.exec.executor import QueryExecutor
-from loki_py.ring.replication import ReadSet
 from loki_py.scan.fragments import BatchFragment
 from loki_py.scan.range_digests import NO_DIGESTS, range_digests_of
 

@@ -12,8 +12,8 @@ from loki_py.base.runtime.clock import SystemClock
 from loki_py.cluster.protocols import Selection
 from loki_py.cluster.replicas.source import ReplicatedSource
 from loki_py.errors import QuorumNotReached, Unavailable, ValidationFailed
+from loki_py.holders.read_quorum import ReadSet
 from loki_py.model.matchers import Matcher, MatchType
-from loki_py.ring.replication import ReadSet
 from loki_py.scan.fragments import BatchFragment
 from loki_py.scan.range_digests import range_digests_of
 from loki_py.scan.spec import Scan, Skipped

@@ -8,18 +8,18 @@ import pytest
 from fakes.rings import NS_PER_S, instance, ring_of
 
 from loki_py.base.runtime.clock import ManualClock
+from loki_py.cluster.proofs.reports import Misconfiguration, misconfigurations
 from loki_py.cluster.protocols import InstanceLost
 from loki_py.cluster.status.calls import RELAYED_MAX, StatusCalls
 from loki_py.cluster.status.members import members_of
 from loki_py.cluster.status.relay import StatusRelay
+from loki_py.cluster.status.ring_status import ClusterStatus
 from loki_py.cluster.status.service import StatusService
 from loki_py.cluster.transport.dispatch import checked_request
+from loki_py.holders.affected import Affected
 from loki_py.model.process_status import ProcessStatus
 from loki_py.model.refusals import Refusal, RefusedSender
-from loki_py.ring.affected import Affected
 from loki_py.ring.desc import InstanceState, Report
-from loki_py.ring.reports import Misconfiguration, misconfigurations
-from loki_py.ring.status import ClusterStatus
 from loki_py.wire.messages import StatusRequest, decode_message, encode_message
 
 READS = {"calls": 4}

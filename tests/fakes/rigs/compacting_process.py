@@ -6,8 +6,8 @@ import httpx
 import polars as pl
 from fakes.compactors import InProcess
 
+from loki_py.app.children.merge_process import workspace_of
 from loki_py.app.environment import SystemEnvironment
-from loki_py.app.merge_process import workspace_of
 from loki_py.app.wiring import wire
 from loki_py.base.runtime.logs import LogLevel
 from loki_py.config.loader import parse_config

@@ -2,8 +2,8 @@
 
 from fakes.memory_store import MemoryStore
 
-from loki_py.storage.cache import cache_key
-from loki_py.storage.caching import CachingStore
+from loki_py.storage.cache.abc import cache_key
+from loki_py.storage.cache.store import CachingStore
 
 DATA = bytes(range(251)) * 4000  # 8 cache pages
 KEYS = [cache_key(object_key=f"t/packs/{number}", what="0") for number in range(40)]

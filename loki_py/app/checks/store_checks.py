@@ -1,0 +1,236 @@
+"""Verify a whole store, rebuild its index, or run SQL on it, from the command line."""
+
+import asyncio
+import contextlib
+import os
+from collections.abc import Callable, Collection, Iterator, Sequence
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+from prometheus_client import CollectorRegistry
+
+from loki_py.app.checks.limit_checks import overrides_of
+from loki_py.app.environment import SYSTEM
+from loki_py.app.stores import WiredStore, store_of
+from loki_py.backup.local_checks import local_findings
+from loki_py.base.runtime.clock import Clock, SystemClock
+from loki_py.base.system.ownership import keeping_owners
+from loki_py.compaction.verify import Finding, RebuiltDay, findings_of, rebuild_index
+from loki_py.compaction.workspace import Workspace
+from loki_py.config.schema import Config
+from loki_py.datadir.lock import DataLock
+from loki_py.datadir.volumes import Volumes
+from loki_py.deletion.removals import Removals
+from loki_py.deletion.requests import RequestState
+from loki_py.deletion.store import DeleteStore
+from loki_py.errors import ConfigInvalid, NotReady, ObjectNotFound, Unavailable
+from loki_py.ingester.blocks.store import HotFlush
+from loki_py.ingester.blocks.unflushed import hot_flushes, unflushed_tenants
+from loki_py.ingester.flush.checks import FlushChecks
+from loki_py.ring.kv.etcd import EtcdKv
+from loki_py.ring.settings import RingSettings
+from loki_py.ring.watcher import RingWatcher
+from loki_py.storage.abc import ObjectStore
+from loki_py.storage.inventory import has_objects, problem_of, tenants_in
+
+if TYPE_CHECKING:
+    from duckdb import DuckDBPyConnection
+
+    from loki_py.lake.table import LakeTable
+
+
+def verify_all(
+    config: Config,
+    tenants: Collection[str],
+    on_pack: Callable[[str, int, int], None],
+    *,
+    has_disk: bool = True,
+) -> Iterator[Finding]:
+    """Yield the problems found in the stored data of `tenants`.
+
+    If `tenants` is empty, check all tenants, and also the local WAL and block files.
+
+    Args:
+        on_pack: a progress callback; gets the tenant, and its checked and total bytes.
+        has_disk: whether the local block files were flushed to this store.
+
+    Raises: ConfigInvalid if the store or a tenant does not exist; Unavailable.
+    """
+    with _store_to_read(config) as wired:
+        store = wired.store
+        flushes = hot_flushes(Path(config.block_directory)) if has_disk else {}
+        chosen = _chosen(store, tenants, flushes)
+        # With a forgotten prefix, its first folder looks like an empty tenant.
+        if config.common.storage.remote and not any(
+            each in flushes or has_objects(store, each) for each in chosen
+        ):
+            raise ConfigInvalid("the bucket has no tenant; check its name and prefix")
+        for tenant in chosen:
+            lost = _lost_flushes(config, store, tenant, flushes.get(tenant, ()))
+            yield from dict.fromkeys(lost.values())
+            for finding in findings_of(store, tenant, partial(on_pack, tenant)):
+                if not any(key in finding.problem for key in lost):
+                    yield finding
+    if not tenants:
+        folders = config.wal_directory, config.block_directory
+        yield from local_findings(*map(Path, folders))
+        for record in Volumes(config).missing():
+            yield Finding(record.problem, record.remedy)
+
+
+def _lost_flushes(
+    config: Config, store: ObjectStore, tenant: str, flushes: Sequence[HotFlush]
+) -> dict[str, Finding]:
+    """Return a finding for each local flush that the store lacks, by its keys."""
+    overrides = overrides_of(config, CollectorRegistry())
+    checks = FlushChecks(store, Removals.of(config), overrides, SystemClock())
+    if not (incomplete := checks.incomplete(flushes)):
+        return {}
+    overrides.load()
+    try:
+        lost = checks.judge(tenant, incomplete).lost
+    except Unavailable as error:
+        key = incomplete[0].record.ulid
+        problem = f"the flush {key} cannot be checked: {error}"
+        return {problem: Finding(problem, "remove that cause, and verify again")}
+    repair = (
+        f"keep {config.block_directory}, which still has its lines; the store uploads "
+        "them again after a start, or at POST /flush"
+    )
+    return {
+        key: Finding(
+            f"{problem_of(lost[record.ulid], ObjectNotFound())} or cut short", repair
+        )
+        for record, _ in incomplete
+        if record.ulid in lost
+        for key in record.keys
+    }
+
+
+class SqlDatabase(NamedTuple):
+    """A tenant's table in DuckDB.
+
+    Attributes:
+        pending_deletes: the delete requests whose lines may still be in the table.
+        has_unflushed: whether an ingester has further lines; None if that is unknown.
+    """
+
+    connection: "DuckDBPyConnection"
+    table: "LakeTable"
+    pending_deletes: int
+    has_unflushed: bool | None
+
+
+@contextlib.contextmanager
+def sql_database(config: Config, tenant: str) -> Iterator[SqlDatabase]:
+    """Open a tenant's table; `tenant` may be empty if the store has only one.
+
+    Raises: ConfigInvalid if the store or the tenant does not exist; Unavailable.
+    """
+    from loki_py.lake.sql import connect, live_table  # noqa: PLC0415  # optional
+
+    with _store_to_read(config) as wired:
+        unflushed = _unflushed_tenants(config)
+        tenants = _chosen(wired.store, [tenant] if tenant else [], unflushed or ())
+        if len(tenants) > 1:
+            raise ConfigInvalid(f"name one of the {len(tenants)} tenants with --org-id")
+        space = Workspace(wired.store, "sql", Path(), SystemClock())
+        tenant = tenants[0] if tenants else config.no_auth_tenant
+        states = [each.state for each in DeleteStore(wired.store).list(tenant)]
+        table = live_table(space, tenant)
+        with connect(wired.store, table, wired.location()) as database:
+            pending = states.count(RequestState.RECEIVED)
+            has_unflushed = None if unflushed is None else tenant in unflushed
+            yield SqlDatabase(database, table, pending, has_unflushed)
+
+
+def _unflushed_tenants(config: Config) -> set[str] | None:
+    """Return None unless the data directory is that of the store's only ingester."""
+    wal, blocks = Path(config.wal_directory), Path(config.block_directory)
+    if (
+        config.common.storage.remote
+        or config.is_clustered
+        or not os.access(wal, os.R_OK)
+    ):
+        return None
+    try:
+        return unflushed_tenants(wal, blocks)
+    except OSError:
+        return None
+
+
+def rebuild_all(
+    config: Config, tenants: Collection[str]
+) -> Iterator[tuple[str, RebuiltDay]]:
+    """Repair the index of these tenants, or of all if none is named.
+
+    Raises: NotReady if a server uses the data directory or the store; Unavailable.
+    """
+    clock, folder = SystemClock(), Path(config.common.path_prefix)
+    if config.is_clustered:
+        asyncio.run(_check_unused(config, clock))
+    objects = [] if config.common.storage.remote else [Path(config.chunks_directory)]
+    with (
+        keeping_owners(folder, *objects),
+        DataLock(folder),
+        _store_of(config, opened=True) as wired,
+    ):
+        space = Workspace(wired.store, "rebuild", folder, clock)
+        for tenant in _chosen(wired.store, tenants):
+            for found in rebuild_index(space, tenant):
+                yield tenant, found
+
+
+def _store_to_read(config: Config) -> contextlib.AbstractContextManager[WiredStore]:
+    is_local = not config.common.storage.remote
+    if is_local and not Path(config.chunks_directory).is_dir():
+        raise ConfigInvalid(
+            f"there is no store in {config.chunks_directory}; name the server's "
+            "directory with --data-dir, its bucket with --bucket, or its configuration "
+            "with --config"
+        )
+    # Do not open a local store: opening cleans it up, and it may be a read-only backup.
+    return _store_of(config, opened=not is_local)
+
+
+@contextlib.contextmanager
+def _store_of(config: Config, *, opened: bool) -> Iterator[WiredStore]:
+    wired = store_of(config, SYSTEM, CollectorRegistry())
+    if opened:
+        wired.open()
+    try:
+        yield wired
+    finally:
+        for close in wired.closing:
+            close()
+
+
+def _chosen(
+    store: ObjectStore, tenants: Collection[str], local: Collection[str] = ()
+) -> list[str]:
+    """Return the named tenants, or all if none is named.
+
+    Raises: ConfigInvalid for an unknown name, so that a typo does not pass as healthy.
+    """
+    found = sorted({*tenants_in(store), *local})
+    if unknown := sorted(set(tenants) - set(found)):
+        raise ConfigInvalid(f"the store has no tenant {unknown[0]!r}")
+    return [each for each in found if each in tenants or not tenants]
+
+
+async def _check_unused(config: Config, clock: Clock) -> None:
+    """Raise NotReady if members of the cluster write to the store."""
+    kv = EtcdKv(config.common.ring.kvstore.etcd)
+    try:
+        for name in ("ingester", "compactor"):
+            settings = RingSettings.of(
+                config.common.ring, name=name, replication_factor=1
+            )
+            watcher = RingWatcher(kv, settings, clock=clock)
+            await watcher.load()
+            members = ", ".join(each.instance_id for each in watcher.writable())
+            if members:
+                raise NotReady(f"first stop all writers of the store: {name} {members}")
+    finally:
+        await kv.close()

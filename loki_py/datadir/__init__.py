@@ -1,0 +1,6 @@
+"""The data directory of a process.
+
+It has a `lock`, private `permissions`, and the id of its `installation`. `volumes`
+notices a folder that is not mounted, and `former_store` finds objects where earlier
+releases put them.
+"""

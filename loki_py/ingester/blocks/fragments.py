@@ -1,0 +1,206 @@
+"""Fragments of block files: the parts of the local disk that a query reads."""
+
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, replace
+from typing import TypeVar
+
+import numpy as np
+
+from loki_py.chunks.block.parts import BlockPart, PartSize
+from loki_py.chunks.block.rows import BlockRows
+from loki_py.errors import CorruptData, DataUnreadable
+from loki_py.ingester.blocks.store import BlockStore, LocalFile, TenantPart
+from loki_py.ingester.head.fragments import SelectedStreams
+from loki_py.model.batch import EntryBatch, Rows, StreamIndex
+from loki_py.model.labels import LabelSet
+from loki_py.model.runs import StreamRuns, TimeRuns
+from loki_py.scan.fragments import Fragment, ScopedFragment
+from loki_py.scan.scopes import ALWAYS, Scope
+from loki_py.scan.spec import Columns, ReadStats, Scan, Skipped
+
+T = TypeVar("T")
+
+SIZE_FOR_LINES = PartSize("line_bytes", 16 << 20)
+"""The target fragment size for scans that read lines; one block may exceed it."""
+
+SIZE_FOR_SEARCH = PartSize("line_bytes", 40 << 20)
+"""The fragment size for scans that search lines: about one whole block file.
+
+Fragments can be this large because few lines match.
+"""
+
+SIZE_FOR_TIMES = PartSize("rows", 200_000)
+"""The fragment size for scans that read no lines; it counts rows, not line bytes."""
+
+
+@dataclass(frozen=True, slots=True)
+class FileScan:
+    """The state that the fragments of one file share.
+
+    Attributes:
+        numbers: maps a stream's position in the file to its position in `streams`.
+    """
+
+    store: BlockStore
+    local: LocalFile
+    streams: Sequence[LabelSet]
+    numbers: StreamIndex
+    origin: str
+
+
+@dataclass(frozen=True, slots=True)
+class BlockFragment(Fragment):
+    """The part of some adjacent blocks of one file that matches a scan.
+
+    Attributes:
+        span: a time range that restricts the fragment beyond the scan's own range.
+    """
+
+    scan: FileScan
+    part: BlockPart
+    span: tuple[int, int] = ALWAYS[0]
+
+    @property
+    def streams(self) -> Sequence[LabelSet]:
+        return self.scan.streams
+
+    @property
+    def origin(self) -> str:
+        return self.scan.origin
+
+    @property
+    def min_ns(self) -> int:
+        return self.part.min_ns
+
+    @property
+    def max_ns(self) -> int:
+        return self.part.max_ns
+
+    @property
+    def rows_max(self) -> int:
+        return self.part.rows_max
+
+    @property
+    def runs(self) -> StreamRuns:
+        part = self.part
+        stream = self.scan.numbers.take(part.runs["stream"])
+        runs = StreamRuns(stream, part.runs["min_ns"], part.runs["max_ns"])
+        return runs.clipped(part.min_ns, part.max_ns) if part.is_cut else runs
+
+    @property
+    def run_bytes(self) -> Rows | None:
+        return None if self.part.is_cut else self.part.runs["line_bytes"]
+
+    @property
+    def cache_key(self) -> str:
+        return f"{self.part.name} {self.scan.local.generation} {self.span}"
+
+    def restrict(self, scope: Scope) -> Fragment | None:
+        part = self.part.of_streams(scope.streams.take(self.scan.numbers, mode="clip"))
+        if part is None:
+            return None
+        span = scope.span_within(self.span, part.min_ns, part.max_ns)
+        min_ns, max_ns = max(part.min_ns, span[0]), min(part.max_ns, span[1] - 1)
+        if (min_ns, max_ns) != (part.min_ns, part.max_ns):
+            part = replace(part, min_ns=min_ns, max_ns=max_ns, is_cut=True)
+        return ScopedFragment.of(BlockFragment(self.scan, part, span), scope)
+
+    def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:
+        def read(rows: BlockRows) -> EntryBatch:
+            if not columns.limit:
+                return rows.batch(columns, stats)
+            rows.keep_first(columns.limit, newest_first=columns.newest_first)
+            return rows.batch(replace(columns, in_place=False), stats)
+
+        return self._read(read, stats)
+
+    def read_timestamps(
+        self, columns: Columns, stats: ReadStats
+    ) -> Sequence[TimeRuns] | None:
+        found = self._read(lambda rows: rows.times(columns, stats), stats)
+        return None if found is None else [found]
+
+    def _read(self, read: Callable[[BlockRows], T], stats: ReadStats) -> T:
+        scan, before = self.scan, _touched_bytes(stats)
+        try:
+            found = read(scan.local.file.rows(self.part, scan.streams, scan.numbers))
+        except CorruptData as error:
+            scan.local.is_damaged = True
+            block, *others = self.part.blocks
+            for one in self.part.by_block() if others else ():
+                # Read block by block, so that the error names the damaged one.
+                replace(self, part=one)._read(read, stats)  # noqa: SLF001
+            raise DataUnreadable(
+                f"block {block} of {scan.local.path.name} is damaged: {error}"
+            ) from error
+        scan.store.note_read(_touched_bytes(stats) - before)
+        return found
+
+
+def _touched_bytes(stats: ReadStats) -> int:
+    return stats.block_bytes + stats.metadata_bytes + 8 * stats.block_rows
+
+
+def fragment_size_of(scan: Scan) -> PartSize:
+    if not scan.columns.line:
+        return SIZE_FOR_TIMES
+    return SIZE_FOR_SEARCH if scan.prefilter.is_searchable else SIZE_FOR_LINES
+
+
+def fragments_of_files(
+    store: BlockStore,
+    files: Iterable[tuple[LocalFile, TenantPart]],
+    tenant: str,
+    wanted: SelectedStreams,
+    size: PartSize,
+) -> tuple[list[Fragment], int, Skipped]:
+    """Return the fragments for a scan, their chunk count, and the skipped chunks.
+
+    A chunk is one stream's part of a block.
+
+    Raises: DataUnreadable if a file was truncated or cannot be read.
+    """
+    start_ns, end_ns = wanted.start_ns, wanted.end_ns
+    fragments: list[Fragment] = []
+    chunks = in_time = matched = 0
+    refs = None
+    for local, part in files:
+        chunks += part.chunks
+        if part.max_ns < start_ns or part.min_ns >= end_ns:
+            continue
+        if part.refs is not refs:  # files with the same streams share the array
+            refs, positions = part.refs, wanted.local_of_ref.take(part.refs)
+            is_wanted, numbers = positions >= 0, positions.view(np.uint32)
+            count = np.count_nonzero(is_wanted)
+            stream_mask = None if count == len(refs) else is_wanted
+        try:
+            in_time += _chunks_in_time(local, part, tenant, wanted)
+            if not count:
+                continue
+            found = local.file.select(
+                tenant, stream_mask, size, start_ns=start_ns, end_ns=end_ns
+            )
+        except CorruptData as error:
+            local.is_damaged = True
+            raise DataUnreadable(f"{local.path.name} is damaged: {error}") from error
+        scan = FileScan(
+            store, local, wanted.streams, numbers, store.origin_of(local, part)
+        )
+        for each in found:
+            fragments.append(BlockFragment(scan, each))
+            matched += len(each.runs["run"])
+    return (
+        fragments,
+        matched,
+        Skipped(chunks - in_time, other_streams=in_time - matched),
+    )
+
+
+def _chunks_in_time(
+    local: LocalFile, part: TenantPart, tenant: str, wanted: SelectedStreams
+) -> int:
+    if wanted.start_ns <= part.min_ns and part.max_ns < wanted.end_ns:
+        return part.chunks
+    runs = local.file.stream_runs(tenant)
+    in_time = (runs.max_ns >= wanted.start_ns) & (runs.min_ns < wanted.end_ns)
+    return int(np.count_nonzero(in_time))
