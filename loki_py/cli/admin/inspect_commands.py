@@ -3,14 +3,16 @@
 import json
 import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from datetime import UTC
+from functools import partial
 from itertools import chain, islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, TypeAlias
 
 import typer
 
-from loki_py.cli.terminal import shown, shown_json
+from loki_py.cli.terminal import say, shown, shown_json
 from loki_py.cli.times import print_timestamp
 
 if TYPE_CHECKING:
@@ -62,6 +64,8 @@ def _text(name: str, value: Any) -> str:
     is_time = name.endswith("_ns") or name in TIME_NAMES
     if is_time and isinstance(value, int):
         return print_timestamp(value, UTC, digits=True)
+    if name == "line" or isinstance(value, dict):
+        return json.dumps(value, ensure_ascii=False)  # a line break stays in its row
     return str(value)
 
 
@@ -79,14 +83,66 @@ Json = Annotated[bool, typer.Option("--json", help="Print one JSON object per li
 Check = Annotated[
     bool, typer.Option("--check", help="Read the whole file and verify its checksums.")
 ]
+Segments = Annotated[
+    Path,
+    typer.Argument(
+        exists=True, readable=True, help="A segment, or the folder of the WAL."
+    ),
+]
+Selector = Annotated[
+    str | None,
+    typer.Option(help="""Print the entries of these streams, such as '{app="a"}'."""),
+]
+Tenant = Annotated[
+    str | None, typer.Option("--org-id", help="Print only the entries of this tenant.")
+]
 
 
 @app.command()
-def wal(path: File, *, as_json: Json = False) -> None:
-    """Print the records and damaged parts of a WAL segment."""
-    from loki_py.cli.admin.inspect_wal import wal_rows  # noqa: PLC0415  # quick start
+def wal(
+    path: Segments,
+    *,
+    selector: Selector = None,
+    tenant: Tenant = None,
+    as_json: Json = False,
+) -> None:
+    """Print the records and damaged parts of the WAL, or some streams' entries."""
+    from loki_py.cli.admin.inspect_wal import entry_rows, wal_rows  # noqa: PLC0415  # quick start
+    from loki_py.logql.parser import parse_selector  # noqa: PLC0415
 
-    print_rows(wal_rows(_mapped(path)), as_json=as_json)
+    if selector is None and tenant is None:
+        rows = (row for _, buffer in _segments_in(path) for row in wal_rows(buffer))
+        print_rows(rows, as_json=as_json)
+        return
+    matchers = () if selector is None else parse_selector(selector, allows_any=True)
+    damaged: set[Path] = set()
+
+    def warn(segment: Path, reason: str) -> None:
+        damaged.add(segment)
+        say(f"entries may be missing: {segment}: {reason}")
+
+    rows = (
+        row
+        for segment, buffer in _segments_in(path)
+        for row in entry_rows(buffer, matchers, tenant, partial(warn, segment))
+    )
+    print_rows(rows, as_json=as_json)
+    if damaged:
+        raise typer.Exit(1)
+
+
+def _segments_in(path: Path) -> "Iterator[tuple[Path, pa.Buffer]]":
+    """Yield a segment, or those of a folder in order, with their content."""
+    from loki_py.ingester.wal.segment_file import segment_numbers, segment_path  # noqa: PLC0415
+
+    paths = [path]
+    if path.is_dir():
+        paths = [segment_path(path, number) for number in segment_numbers(path)]
+    if not paths:
+        say(f"{path} has no WAL segment; a cut or a stop moves entries to block files")
+    for each in paths:
+        with suppress(FileNotFoundError):  # a running store has cut it
+            yield each, _mapped(each)
 
 
 @app.command()

@@ -1,18 +1,27 @@
-"""Describe the records and damaged byte ranges of a WAL segment as table rows. Pure."""
+"""Describe the records of a WAL segment, or its entries, as table rows. Pure."""
 
-from collections.abc import Iterator
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC
 from typing import Any
 
+import numpy as np
 import pyarrow as pa
 
 from loki_py.base.encoding.framing import DamagedRange, ValidFrame
 from loki_py.cli.times import print_timestamp
 from loki_py.errors import CorruptData, UnknownVersion
-from loki_py.ingester.wal.old_records import SeriesRecord
-from loki_py.ingester.wal.segment import decode, decode_header, iter_records_or_damage
-from loki_py.model.batch import Timestamps
+from loki_py.ingester.wal.old_records import EntriesRecord, SeriesRecord
+from loki_py.ingester.wal.segment import (
+    Decoded,
+    decode,
+    decode_header,
+    iter_records_or_damage,
+)
+from loki_py.model.batch import EntryBatch, Timestamps
 from loki_py.model.group_batch import GroupBatch
+from loki_py.model.labels import LabelSet
+from loki_py.model.matchers import Conditions, selects
 
 
 def wal_rows(buffer: "pa.Buffer") -> Iterator[dict[str, Any]]:
@@ -64,3 +73,82 @@ def _entries(tenant: str, times: Timestamps) -> str:
         last = print_timestamp(int(times.max()), UTC, digits=True)
         detail += f" {first} to {last}"
     return detail
+
+
+def entry_rows(
+    buffer: "pa.Buffer",
+    matchers: Conditions,
+    only_tenant: str | None,
+    on_damage: Callable[[str], None],
+) -> Iterator[dict[str, Any]]:
+    """Yield a row for each entry of the matching streams, in the order of the log.
+
+    Args:
+        on_damage: gets the reason for each part that cannot be read. A torn end is no
+            damage: it was not acknowledged, and may still be being written.
+
+    Raises: UnknownVersion.
+    """
+    for tenant, batch in _batches_of(_records_of(buffer, on_damage)):
+        if only_tenant in (None, tenant):
+            matches = [selects(matchers, labels) for labels in batch.streams]
+            if any(matches):
+                is_wanted = np.array(matches).take(batch.stream)
+                yield from _rows_of(tenant, batch.filter(is_wanted))
+
+
+def _records_of(
+    buffer: "pa.Buffer", on_damage: Callable[[str], None]
+) -> Iterator[Decoded]:
+    for found in iter_records_or_damage(buffer):
+        if isinstance(found, ValidFrame):
+            try:
+                yield decode(found)
+            except (CorruptData, UnknownVersion) as error:
+                on_damage(str(error))
+        elif not found.torn:
+            on_damage(found.reason)
+
+
+def _batches_of(records: Iterator[Decoded]) -> Iterator[tuple[str, EntryBatch]]:
+    """Yield each tenant's part of each record of one segment."""
+    series = defaultdict[str, dict[int, str]](dict)
+    for record in records:
+        if isinstance(record, GroupBatch):
+            for part, tenant in enumerate(record.tenants):
+                yield tenant, record.batch_of(part)
+        elif isinstance(record, SeriesRecord):
+            series[record.tenant] |= zip(
+                record.ref.tolist(), record.labels, strict=True
+            )
+        else:
+            yield record.tenant, _old_batch_of(record, series[record.tenant])
+
+
+def _old_batch_of(record: EntriesRecord, series: Mapping[int, str]) -> EntryBatch:
+    """Streams whose series record is damaged have no labels."""
+    refs, stream = np.unique(record.ref, return_inverse=True)
+    return EntryBatch(
+        [LabelSet.of_text(series.get(ref, "{}")) for ref in refs.tolist()],
+        stream.astype(np.uint32),
+        record.timestamp_ns,
+        record.line,
+        record.metadata,
+        record.metadata_rest,
+    )
+
+
+def _rows_of(tenant: str, batch: EntryBatch) -> Iterator[dict[str, Any]]:
+    assert batch.line is not None
+    columns = {name: values.to_pylist() for name, values in batch.metadata.items()}
+    for row, line in enumerate(batch.line.to_pylist()):
+        metadata = {name: each[row] for name, each in columns.items() if each[row]}
+        if batch.metadata_rest is not None:
+            metadata.update(batch.metadata_rest[row].as_py() or ())
+        yield {
+            "tenant": tenant,
+            "labels": batch.streams[batch.stream[row]].text,
+            "timestamp_ns": int(batch.timestamp_ns[row]),
+            "metadata": metadata,
+            "line": line,
+        }

@@ -1,16 +1,22 @@
 """Inspecting a WAL segment: records, torn tails, damage and non-segment files."""
 
+import json
+from dataclasses import replace
+
 import numpy as np
 import pyarrow as pa
 import pytest
 from fakes.ingesters import batch_of, group_of_all
 from fakes.old_wal import encode_entries, encode_record, encode_series
+from typer.testing import CliRunner
 
+from loki_py.cli.admin.inspect_commands import app
 from loki_py.cli.admin.inspect_wal import wal_rows
 from loki_py.errors import CorruptData
 from loki_py.ingester.wal.records import record_of
 from loki_py.ingester.wal.segment import SegmentHeader, encode_header
-from loki_py.model.batch import EntryBatch
+from loki_py.ingester.wal.segment_file import segment_path
+from loki_py.model.batch import EntryBatch, within_columns_max
 from loki_py.model.labels import LabelSet
 
 T = 1_767_225_600_000_000_000
@@ -78,3 +84,73 @@ def test_group_record_lists_each_tenant_with_its_streams():
     assert rows(data)[-1]["detail"] == (
         f'a 1 entries {times} {{app="a"}}; b 1 entries {times} {{app="b"}}'
     )
+
+
+METADATA = {f"n{number}": "v" for number in range(120)}
+
+
+@pytest.fixture
+def inspect(tmp_path):
+    """Run the command on a segment of an earlier release, and one of today."""
+    columns = {n: pa.array([v, None], pa.large_string()) for n, v in METADATA.items()}
+    two = batch_of([({"app": "a"}, T, "new\nline"), ({"app": "b"}, T, "other")])
+    groups = (
+        group_of_all(t1=within_columns_max(replace(two, metadata=columns))),
+        group_of_all(**{t: batch_of([({"app": "a"}, T, t)]) for t in ("t2", "t3")}),
+    )
+    records = [b for each in groups for b in encode_record(record_of(each), HEADER)]
+    segment_path(tmp_path, 7).write_bytes(segment())
+    segment_path(tmp_path, 8).write_bytes(b"".join([encode_header(HEADER), *records]))
+    return lambda *args: CliRunner().invoke(app, ["wal", str(tmp_path), *args])
+
+
+def lines_in(result):
+    return [json.loads(row)["line"] for row in result.stdout.splitlines()]
+
+
+@pytest.mark.parametrize(
+    ("args", "lines"),
+    [
+        (['--selector={app="a"}'], ["one", "two", "new\nline", "t2", "t3"]),
+        (['--selector={app="a"}', "--org-id=t3"], ["t3"]),
+        (['--selector={app!="a"}'], ["other"]),
+        (['--selector={app="c"}'], []),
+        (["--org-id=t2"], ["t2"]),
+    ],
+)
+def test_entries_of_streams_are_printed_in_the_order_of_the_log(inspect, args, lines):
+    result = inspect("--json", *args)
+
+    assert (result.exit_code, lines_in(result)) == (0, lines)
+    assert len(inspect(*args).stdout.splitlines()[1:]) == len(lines)
+
+
+def test_entry_has_its_tenant_stream_time_and_all_metadata(inspect):
+    *_, row, other = inspect("--json", "--org-id=t1").stdout.splitlines()
+
+    assert json.loads(row) == {
+        "tenant": "t1",
+        "labels": '{app="a"}',
+        "timestamp_ns": T,
+        "metadata": METADATA,
+        "line": "new\nline",
+    }
+    assert json.loads(other)["metadata"] == {}
+
+
+@pytest.mark.parametrize(
+    ("data", "status"),
+    [
+        (segment()[:-1], 0),
+        (segment().replace(b"one", b"???"), 1),
+        (segment().replace(b"app", b"???"), 1),
+    ],
+    ids=["torn", "entries", "series"],
+)
+def test_damage_is_reported_and_the_rest_is_printed(inspect, tmp_path, data, status):
+    segment_path(tmp_path, 7).write_bytes(data)
+
+    result = inspect("--json", '--selector={app="a"}')
+
+    assert (result.exit_code, lines_in(result)) == (status, ["new\nline", "t2", "t3"])
+    assert ("entries may be missing" in result.stderr) == bool(status)
