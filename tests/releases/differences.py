@@ -27,3 +27,17 @@ CORRECTIONS = {
 
 OUTDATED_TESTS: dict[str, str] = {}
 """The oracle's tests that must fail, each with the wrong result that it expects."""
+
+RENAMED = {
+    r"api\.auth\.claims": "api.auth.jwt_claims",
+    r"loki_py\.api\.server": "loki_py.api.server.application",
+    r"loki_py\.ring\.status": "loki_py.cluster.status.ring_status",
+    r"loki_py\.wire\.push\b": "loki_py.wire.push.decoder",
+    r"loki_py\.wire\.(push|otlp|syslog)_": r"loki_py.wire.\1.",
+    r"\bArrivals\b": "NewEntries",
+    r"bodies\._worker": "bodies._process",
+    r".* import undivided": "",
+    r"undivided\(self\)": "self",
+    r"def push\(self, group\)": "def push(self, group, _=None)",
+}
+"""Internal names in the oracle's tests, as patterns, and what they are today."""
