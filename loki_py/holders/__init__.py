@@ -1,5 +1,7 @@
 """Who may have unflushed entries, so that a query knows whom it needs.
 
+Read docs/internals/holders.md first.
+
 What is recorded: `desc` has holders and repair markers, `encoding` their stored form,
 and `keys` changes them in etcd. `claims` adds whose entries a holder has.
 
