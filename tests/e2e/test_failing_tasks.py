@@ -31,7 +31,7 @@ def failing_once(method, folder):
 
 def test_cut_that_runs_out_of_memory_is_logged_counted_and_repeated(tmp_path):
     with (
-        failing_once("cutter.Cutter._write", tmp_path) as server,
+        failing_once("blocks.cutter.Cutter._write", tmp_path) as server,
         Api(server.port) as api,
     ):
         assert api.push([({"app": "a"}, [(time.time_ns(), "line")])]).status == 204
@@ -44,7 +44,7 @@ def test_cut_that_runs_out_of_memory_is_logged_counted_and_repeated(tmp_path):
 
 
 @pytest.mark.parametrize(
-    "method", ["cutter.Cutter._complete_cut", "wal.log.Log._sync_or_close"]
+    "method", ["blocks.cutter.Cutter._complete_cut", "wal.log.Log._sync_or_close"]
 )
 def test_failure_that_leaves_the_state_unknown_exits_with_status_1(tmp_path, method):
     entry = time.time_ns(), "line"

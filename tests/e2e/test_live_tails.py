@@ -22,7 +22,7 @@ TAIL = "/loki/api/v1/tail"
 MANY = {"limits_config.max_concurrent_tail_requests": "5000"}
 SEND_TIMEOUT = """
 from loki_py.api.query import tail
-from loki_py.app import websockets
+from loki_py.api.server import websockets
 tail.SEND_S_MAX, websockets.PONG_S_MAX = {}, 600
 """
 

@@ -39,7 +39,7 @@ SETTINGS = {
 }
 TWO = {"server.workers": "2"}
 SMALL_PARTS = """
-from loki_py.ingester import flusher
+from loki_py.ingester.flush import flusher
 from loki_py.workers import packs
 packs.PART_BYTES_MIN = flusher.SLICE_BYTES
 """

@@ -15,7 +15,9 @@ from harness import Api, Server
 
 from launcher.member import PROGRAM
 
-QUICK_PROBES = "from loki_py.app import probes; probes.PERIOD_S = probes.RETRY_S = 0.1"
+QUICK_PROBES = (
+    "from loki_py.app.checks import probes; probes.PERIOD_S = probes.RETRY_S = 0.1"
+)
 QUERY = '{app="a"}'
 
 

@@ -34,6 +34,7 @@ RENAMED = {
     r"loki_py\.ring\.status": "loki_py.cluster.status.ring_status",
     r"loki_py\.wire\.push\b": "loki_py.wire.push.decoder",
     r"loki_py\.wire\.(push|otlp|syslog)_": r"loki_py.wire.\1.",
+    r"loki_py\.app import websockets": "loki_py.api.server import websockets",
     r"\bArrivals\b": "NewEntries",
     r"bodies\._worker": "bodies._process",
     r".* import undivided": "",

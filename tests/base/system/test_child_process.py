@@ -9,8 +9,8 @@ import pytest
 from loki_py.base.system.child_process import ChildLost, ChildProcess
 
 CHILD = """
-from loki_py.base.system import worker
-worker.serve(lambda base: lambda number: worker.call_back(number) or base + number)
+from loki_py.base.system.child_process import call_back, serve
+serve(lambda base: lambda number: call_back(number) or base + number)
 """
 
 
@@ -19,34 +19,34 @@ def open_files():
 
 
 @pytest.fixture
-def worker(tmp_path, monkeypatch):
+def child_process(tmp_path, monkeypatch):
     (tmp_path / "adding_child.py").write_text(CHILD)
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))
-    worker = ChildProcess("adding_child", 100, calls_max=3)
-    yield worker
-    worker.close()
+    child_process = ChildProcess("adding_child", 100, calls_max=3)
+    yield child_process
+    child_process.close()
 
 
-def test_calls_run_at_once_and_each_gets_its_own_response(worker):
+def test_calls_run_at_once_and_each_gets_its_own_response(child_process):
     all_running = threading.Barrier(3)
 
     def call(number):
-        return worker.call(number, lambda _: all_running.wait(30))
+        return child_process.call(number, lambda _: all_running.wait(30))
 
     with ThreadPoolExecutor(6) as threads:
         assert [*threads.map(call, range(6))] == [*range(100, 106)]
 
 
-def test_ended_process_fails_all_calls_and_leaves_no_pipe_open(worker):
+def test_ended_process_fails_all_calls_and_leaves_no_pipe_open(child_process):
     files_before = open_files()
-    all_running = threading.Barrier(2, action=worker.stop)
+    all_running = threading.Barrier(2, action=child_process.stop)
 
     def call(number):
         with pytest.raises(ChildLost):
-            worker.call(number, lambda _: all_running.wait(30))
+            child_process.call(number, lambda _: all_running.wait(30))
 
     with ThreadPoolExecutor(2) as threads:
         [*threads.map(call, range(2))]
 
     assert open_files() <= files_before
-    assert worker.call(1) == 101
+    assert child_process.call(1) == 101
