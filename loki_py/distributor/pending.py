@@ -81,6 +81,10 @@ class PendingPush:
             self.done.set_result(self._results)
 
 
+def unanswered(pushes: Sequence[PendingPush]) -> list[PendingPush]:
+    return [pending for pending in pushes if not pending.done.done()]
+
+
 def check_results(
     results: Sequence[PartResult], sender: Sender, metrics: DistributorMetrics
 ) -> None:

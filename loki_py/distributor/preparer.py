@@ -7,7 +7,7 @@ for large pushes. Owns these threads. Used on one event loop.
 import asyncio
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.scheduler import FairThreadPool
@@ -30,9 +30,9 @@ LARGE_THREADS = 2
 
 
 class LargePush(NamedTuple):
-    """A push that is too large for a group, with its decoded entries."""
+    """A single push that is too large for a group, with its decoded entries."""
 
-    pushes: tuple[PendingPush]
+    pushes: list[PendingPush]
     batch: EntryBatch
 
 
@@ -48,13 +48,12 @@ class Preparer:
             LARGE_THREADS, each_max=1, name="large-pushes"
         )
 
-    async def prepare(self, work: Group | LargePush) -> list[PendingPush]:
-        """Return the pushes that have valid entries; the others are done."""
+    async def prepare(self, work: Group | LargePush) -> None:
+        """Give each push its parts; one without a valid entry is then done."""
         if isinstance(work, Group):
             await self._prepare_group(work)
         else:
             await self._prepare_in_parts(work.pushes[0], work.batch)
-        return [pending for pending in work.pushes if not pending.done.done()]
 
     async def _prepare_group(self, group: Group) -> None:
         pushes = [pending.push for pending in group.pushes]
@@ -82,8 +81,6 @@ class Preparer:
         parts: list[Prepared] = []
         accepted_bytes = 0
         for part in parts_of(batch, limits):
-            if pending.done.cancelled():
-                return
             if accepted_bytes > limits.ingestion_burst_bytes:  # all will be refused
                 parts.append(Prepared.unchecked(part))
                 continue
@@ -91,7 +88,13 @@ class Preparer:
             running = self._large_threads.of(tenant).submit(
                 preparation.prepare, JoinedBatch.of(part), [tenant], limits, now_ns
             )
-            [prepared] = await asyncio.wrap_future(running)
+            preparing = asyncio.wrap_future(running)
+            either: list[asyncio.Future[Any]] = [preparing, pending.done]
+            await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
+            if pending.done.cancelled():  # its memory is no longer reserved
+                preparing.cancel()
+                return
+            [prepared] = preparing.result()
             parts.append(prepared)
             accepted_bytes += prepared.size_bytes
         self._note(pending, parts)

@@ -240,5 +240,6 @@ class Rates:
 
     async def check(self, charge: Charge) -> None:
         """See `RateLimiter.check`."""
+        self.pushes_count += 1
         limits = self.overrides.limits_of(charge.tenant)
         self.limiter.check(charge, limits, now_ns=self.monotonic_ns())

@@ -22,7 +22,12 @@ from loki_py.distributor.group_work import Push, RawBody, TooLargeForGroup
 from loki_py.distributor.groups import Group, PushGroups
 from loki_py.distributor.hidden import HiddenEntries
 from loki_py.distributor.metrics import FORMAT, DistributorMetrics
-from loki_py.distributor.pending import PartResult, PendingPush, check_results
+from loki_py.distributor.pending import (
+    PartResult,
+    PendingPush,
+    check_results,
+    unanswered,
+)
 from loki_py.distributor.preparation import is_large
 from loki_py.distributor.preparer import INLINE_BYTES_MAX, LargePush, Preparer
 from loki_py.distributor.rate_limits import (
@@ -110,32 +115,34 @@ class Distributor:
             await asyncio.sleep(max(latency_ns - took_ns, 0) / NS_PER_S)
 
     async def _ingest(self, work: Group | LargePush) -> None:
-        """Give each push its results or its error; one that fails leaves the others.
+        """Give each push its results or its error; a refused one skips further steps.
 
-        Runs as a task, so a write that has begun is completed without its client.
+        `PushGroups` and `_submit_alone` run this as a task, so a write that has begun
+        is completed without its client.
         """
         try:
-            prepared = await self._preparer.prepare(work)  # decode, validate, enrich
-            admitted = await self._limit_rate(prepared)
-            await self._replicate(admitted)  # ring, quorum, fsync
+            await self._preparer.prepare(work)  # decode, validate, enrich
+            await self._limit_rate(work.pushes)
+            await self._replicate(work.pushes)  # ring, quorum, fsync
         except Exception as error:  # noqa: BLE001  # re-raised by the waiting pushes
             for pending in work.pushes:
                 pending.fail(error)
 
-    async def _limit_rate(self, pushes: Sequence[PendingPush]) -> list[PendingPush]:
-        """Charge each push to its tenant's rate; return those that are within it."""
+    async def _limit_rate(self, pushes: Sequence[PendingPush]) -> None:
+        """Charge each push to its tenant's rate; refuse those that exceed it."""
+        pushes = unanswered(pushes)
         if not pushes:
-            return []
+            return
         errors = await self._rates.take([pending.charge() for pending in pushes])
         for position, error in errors.items():
             pending = pushes[position]
             self._count_limited(pending.push.sender, error, pending.busiest_stream())
             pending.fail(error)
-        return [pending for pending in pushes if not pending.done.done()]
 
-    async def _replicate(self, pushes: Sequence[PendingPush]) -> None:
+    async def _replicate(self, pushes: list[PendingPush]) -> None:
         """Write the batches of a group at once; pushes of one format share a batch."""
-        writes = [self._write(sharing) for sharing in by_batch(pushes)]
+        writes = [self._write(sharing) for sharing in by_batch(unanswered(pushes))]
+        pushes.clear()  # a slow write must not keep the other pushes in memory
         if len(writes) == 1:
             await writes[0]  # `gather` would start a task for it
         else:
@@ -144,8 +151,9 @@ class Distributor:
     async def _write(self, pushes: Sequence[PendingPush]) -> None:
         """Send the ingesters a shared batch, or each part of a large push in turn."""
         try:
-            while pushes := [each for each in pushes if not each.done.done()]:
+            while pushes := unanswered(pushes):  # one round for each part
                 write = Write(pushes)
+                # `decide` answers a tenant at its own quorum, or at the end.
                 result = await self._ingesters.push(write.group, write.decide)
                 write.decide(write.group.tenants, result)
                 if self._hidden is not None:
@@ -177,7 +185,7 @@ class Distributor:
         self, push: Push, batch: EntryBatch
     ) -> "asyncio.Future[Sequence[PartResult]]":
         pending = PendingPush(push)
-        self._large_pushes.start(self._ingest(LargePush((pending,), batch)))
+        self._large_pushes.start(self._ingest(LargePush([pending], batch)))
         return pending.done
 
     async def _check_retry(self, sender: Sender, key: BodyKey) -> None:

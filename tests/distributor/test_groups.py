@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+import weakref
 from types import SimpleNamespace
 from unittest.mock import patch
 
@@ -9,6 +10,7 @@ import numpy as np
 import pyarrow as pa
 import pytest
 from fakes.ingesters import batches_of
+from fakes.waiting import eventually
 from prometheus_client import CollectorRegistry
 
 from loki_py.base.runtime.clock import ManualClock
@@ -394,3 +396,42 @@ async def test_unchecked_parts_are_not_written_even_if_the_burst_was_raised(
     [error] = await store.together(push_of((A, "x" * (2**20 + 1)), (A, "y")))
 
     assert (type(error), len(store.batches)) == (Overloaded, 1)
+
+
+async def test_hanging_write_does_not_keep_the_answered_pushes_of_its_group(
+    monkeypatch,
+):
+    store, may_end = Store(), asyncio.Event()
+    store.distributor._overrides = SimpleNamespace(
+        limits_of=lambda tenant: Limits.from_mapping({"max_line_size": ord(tenant)})
+    )
+
+    async def push(group, _):
+        if "t" in group.tenants:
+            await may_end.wait()
+        return PushResult()
+
+    monkeypatch.setattr(store, "push", push)
+    other = push_of((A, "y"), tenant="u")
+    times = weakref.ref(other[1].timestamp_ns)
+    hanging = asyncio.create_task(store.distributor.push(*push_of((A, "x"))))
+    assert await store.together(other) == [None]
+    del other
+
+    await eventually(lambda: times() is None)
+    may_end.set()
+    await hanging
+
+
+async def test_large_push_does_not_wait_for_its_thread_if_its_client_leaves(
+    monkeypatch,
+):
+    monkeypatch.setattr(preparation, "PART_ROWS_MAX", 1)
+    store, may_end = Store(), threading.Event()
+    store.distributor._preparer._large_threads.of("t").submit(may_end.wait, 120)
+
+    await store.together(push_of((A, "x"), (A, "y")), cancelled=0)
+    await eventually(lambda: not store.distributor._large_pushes)
+    may_end.set()
+
+    assert store.lines() == []
