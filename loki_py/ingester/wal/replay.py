@@ -22,8 +22,8 @@ import pyarrow as pa
 
 from loki_py.base.encoding.checksum import crc32c
 from loki_py.base.encoding.framing import DamagedRange
-from loki_py.base.system.durable_files import write_durably
-from loki_py.base.system.folders import make_folder
+from loki_py.base.system.durable_files import write_paced
+from loki_py.base.system.folders import make_folder, sync_folder
 from loki_py.base.system.mapped_file import MappedFile
 from loki_py.errors import CorruptData, UnknownVersion
 from loki_py.ingester.wal.records import RecordKind
@@ -159,4 +159,7 @@ def _quarantine(
     # copy, and different damage never overwrites this copy.
     damaged = segment.slice(damage.offset, length)
     copy = folder / f"{path.stem}-{damage.offset}-{crc32c(damaged):08x}.bytes"
-    write_durably(copy, [damaged])
+    # It is written in place, because no delete request would reach a temporary file.
+    with copy.open("wb") as file:
+        write_paced(file, [damaged])
+    sync_folder(folder)
