@@ -14,9 +14,12 @@ import typer
 
 from loki_py.cli.terminal import say, shown, shown_json
 from loki_py.cli.times import print_timestamp
+from loki_py.errors import QueryInvalid
 
 if TYPE_CHECKING:
     import pyarrow as pa
+
+    from loki_py.base.encoding.framing import DamagedRange
 
 Row: TypeAlias = Mapping[str, Any]
 
@@ -25,6 +28,9 @@ TIME_NAMES = {"from", "through"}
 
 ROWS_MEASURED = 200
 """The number of leading rows that determine the column widths."""
+
+COLUMN_CHARS_MAX = 200
+"""A longer value shifts its own row, and does not widen the others."""
 
 
 def json_lines(rows: Iterable[Row]) -> Iterator[str]:
@@ -53,7 +59,8 @@ def aligned_lines(rows: Iterable[Row]) -> Iterator[str]:
 def _layout_of(name: str, rows: Sequence[Row]) -> str:
     """Return the format of a column, such as `{:>8}`."""
     values = [row[name] for row in rows]
-    width = max(len(name), *(len(_text(name, value)) for value in values))
+    widths = (len(_text(name, value)) for value in values)
+    width = max([len(name), *(each for each in widths if each <= COLUMN_CHARS_MAX)])
     is_number = all(value is None or isinstance(value, int | float) for value in values)
     return f"{{:{'>' if is_number else '<'}{width}}}"
 
@@ -86,7 +93,7 @@ Check = Annotated[
 Segments = Annotated[
     Path,
     typer.Argument(
-        exists=True, readable=True, help="A segment, or the folder of the WAL."
+        exists=True, readable=True, help="A segment, its folder, or a data directory."
     ),
 ]
 Selector = Annotated[
@@ -114,12 +121,18 @@ def wal(
         rows = (row for _, buffer in _segments_in(path) for row in wal_rows(buffer))
         print_rows(rows, as_json=as_json)
         return
-    matchers = () if selector is None else parse_selector(selector, allows_any=True)
+    try:
+        matchers = () if selector is None else parse_selector(selector, allows_any=True)
+    except QueryInvalid as error:
+        raise typer.BadParameter(str(error), param_hint="--selector") from None
     damaged: set[Path] = set()
 
-    def warn(segment: Path, reason: str) -> None:
-        damaged.add(segment)
-        say(f"entries may be missing: {segment}: {reason}")
+    def warn(segment: Path, damage: "DamagedRange") -> None:
+        if damage.torn:  # normal after a crash, and during a write
+            say(f"the last record is incomplete: {segment}: {damage.reason}")
+        else:
+            damaged.add(segment)
+            say(f"entries may be missing: {segment}: {damage.reason}")
 
     rows = (
         row
@@ -135,6 +148,8 @@ def _segments_in(path: Path) -> "Iterator[tuple[Path, pa.Buffer]]":
     """Yield a segment, or those of a folder in order, with their content."""
     from loki_py.ingester.wal.segment_file import segment_numbers, segment_path  # noqa: PLC0415
 
+    if (path / "wal").is_dir():
+        path /= "wal"
     paths = [path]
     if path.is_dir():
         paths = [segment_path(path, number) for number in segment_numbers(path)]

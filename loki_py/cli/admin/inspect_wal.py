@@ -79,13 +79,12 @@ def entry_rows(
     buffer: "pa.Buffer",
     matchers: Conditions,
     only_tenant: str | None,
-    on_damage: Callable[[str], None],
+    on_damage: Callable[[DamagedRange], None],
 ) -> Iterator[dict[str, Any]]:
     """Yield a row for each entry of the matching streams, in the order of the log.
 
     Args:
-        on_damage: gets the reason for each part that cannot be read. A torn end is no
-            damage: it was not acknowledged, and may still be being written.
+        on_damage: gets each part that cannot be read.
 
     Raises: UnknownVersion.
     """
@@ -98,16 +97,16 @@ def entry_rows(
 
 
 def _records_of(
-    buffer: "pa.Buffer", on_damage: Callable[[str], None]
+    buffer: "pa.Buffer", on_damage: Callable[[DamagedRange], None]
 ) -> Iterator[Decoded]:
     for found in iter_records_or_damage(buffer):
         if isinstance(found, ValidFrame):
             try:
                 yield decode(found)
             except (CorruptData, UnknownVersion) as error:
-                on_damage(str(error))
-        elif not found.torn:
-            on_damage(found.reason)
+                on_damage(DamagedRange(found.offset, found.end, str(error), torn=False))
+        else:
+            on_damage(found)
 
 
 def _batches_of(records: Iterator[Decoded]) -> Iterator[tuple[str, EntryBatch]]:

@@ -10,7 +10,7 @@ from fakes.ingesters import batch_of, group_of_all
 from fakes.old_wal import encode_entries, encode_record, encode_series
 from typer.testing import CliRunner
 
-from loki_py.cli.admin.inspect_commands import app
+from loki_py.cli.admin.inspect_commands import aligned_lines, app
 from loki_py.cli.admin.inspect_wal import wal_rows
 from loki_py.errors import CorruptData
 from loki_py.ingester.wal.records import record_of
@@ -153,4 +153,24 @@ def test_damage_is_reported_and_the_rest_is_printed(inspect, tmp_path, data, sta
     result = inspect("--json", '--selector={app="a"}')
 
     assert (result.exit_code, lines_in(result)) == (status, ["new\nline", "t2", "t3"])
-    assert ("entries may be missing" in result.stderr) == bool(status)
+    assert ("may be missing" if status else "is incomplete") in result.stderr
+
+
+def test_data_directory_stands_for_its_wal(tmp_path):
+    (tmp_path / "wal").mkdir()
+    segment_path(tmp_path / "wal", 7).write_bytes(segment())
+
+    result = CliRunner().invoke(app, ["wal", str(tmp_path), "--selector={}", "--json"])
+
+    assert lines_in(result) == ["one", "two"]
+
+
+@pytest.mark.parametrize("selector", ["", "app=a", '{app="a"} |= "x"'])
+def test_anything_but_a_selector_is_a_wrong_command(inspect, selector):
+    assert inspect("--selector", selector).exit_code == 2
+
+
+def test_one_long_value_does_not_widen_the_other_rows():
+    *_, last = aligned_lines([{"a": "x" * 30_000, "b": "y"}, {"a": "x", "b": "y"}])
+
+    assert last == "x  y"
