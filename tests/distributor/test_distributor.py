@@ -543,7 +543,7 @@ def test_tenant_gets_the_levels_of_loki_without_extended_detection(is_extended, 
 def test_every_limit_that_preparation_reads_is_among_those_it_gets():
     """A limit that `_RULES` lacks would silently have its default value."""
     folder = Path(preparation.__file__).parent
-    modules = ("preparation", "validation", "discovery", "streams")
+    modules = ("preparation", "validation", "enrich/discovery", "streams")
     source = "".join((folder / f"{name}.py").read_text() for name in modules)
 
     read = set(re.findall(r"\blimits\.(\w+)", source)) & set(Limits.model_fields)

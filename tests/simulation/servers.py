@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import inspect
 import json
 import pickle
 from collections.abc import Callable, Mapping
@@ -235,7 +236,11 @@ class Server:
                     route = self._wired.app._pushes["/loki/api/v1/push"]
                     with contextlib.suppress(TimeoutError):
                         async with asyncio.timeout(timeout_s):
-                            await work(route.acceptor.store.destination)
+                            await work(
+                                inspect.getclosurevars(route.acceptor.submit).nonlocals[
+                                    "distributor"
+                                ]
+                            )
                         is_done = True
             finally:
                 self._requests.pop(task, None)
