@@ -10,38 +10,64 @@ from pathlib import Path
 TESTS = Path(__file__).parent
 PATTERNS = (
     "mission",
+    # From a push to its quorum.
+    "api/server/test_server.py",
     "app/test_tenancy.py",
-    "cluster",
-    "config",
-    "conformance/test_deletes.py",
-    "distributor",
-    "index",
-    "ingester/test_*.py",
-    "ingester/wal/test_wal_log.py",
-    "ingester/wal/test_wal_records.py",
+    "wire/push",
+    "wire/test_label_*.py",
     "model",
-    "querier",
-    "ring/kv",
+    "distributor",
+    "ring/kv/test_kv_contract.py",
     "ring/test_ring_lookup.py",
     "ring/test_ring_tokens.py",
-    "scripts",
+    # From the WAL to the bucket.
+    "ingester",
+    "index",
+    "chunks",
+    "storage/s3/test_minio_contract.py",
     "storage/cache/test_memcached.py",
-    "wire/test_label_*.py",
-    "wire/otlp/test_otlp_decoding.py",
-    "wire/push",
-    "workers",
+    # Queries.
+    "holders",
+    "cluster",
+    "querier",
+    "logql",
+    "scripts",
+    # The project itself.
     "test_docs_*.py",
     "test_launcher.py",
     "test_required_programs.py",
     "test_suites.py",
     "test_tidy.py",
 )
-CORE = [path for pattern in PATTERNS for path in TESTS.glob(pattern)]
+EXCEPTIONS = (
+    "chunks/block/test_block_times.py",
+    "chunks/pack/test_pack_scan.py",
+    "chunks/pack/test_packs_in_lakes.py",
+    "chunks/pack/test_promoted_fields.py",
+    "cluster/replicas/test_assignment.py",
+    "ingester/flush/test_lost_flushes.py",
+    "ingester/wal/test_wal_kill.py",
+    "logql/exec/test_many_series.py",
+    "logql/exec/test_naive_agreement.py",
+    "logql/stages/test_addresses.py",
+    "logql/stages/test_parser_stages.py",
+    "querier/test_flushed_copies.py",
+    "querier/test_index_days.py",
+    "querier/test_refreshes.py",
+)
+"""These take long, mostly for random cases, or need further libraries."""
+
+CORE = {
+    file
+    for pattern in PATTERNS
+    for path in TESTS.glob(pattern)
+    for file in (path.rglob("test_*.py") if path.is_dir() else [path])
+} - {TESTS / name for name in EXCEPTIONS}
+_CORE_FOLDERS = {folder for file in CORE for folder in file.parents}
 
 
 def is_left_out(path: Path, suite: str) -> bool:
-    """Return whether a file or folder has no test of this suite."""
-    is_core = any(map(path.is_relative_to, CORE))
+    """Return whether this suite need not collect a file or folder."""
     if suite == "rest":
-        return is_core
-    return not (is_core or any(each.is_relative_to(path) for each in CORE))
+        return path in CORE
+    return path not in CORE and path not in _CORE_FOLDERS

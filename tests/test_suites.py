@@ -1,10 +1,12 @@
 """The core tests and the rest are together all tests, each once."""
 
-from suites import PATTERNS, TESTS, is_left_out
+import re
+
+from suites import EXCEPTIONS, PATTERNS, TESTS, is_left_out
 
 
 def test_every_pattern_of_the_core_tests_matches():
-    assert [each for each in PATTERNS if not any(TESTS.glob(each))] == []
+    assert [each for each in PATTERNS + EXCEPTIONS if not any(TESTS.glob(each))] == []
 
 
 def test_every_test_file_is_collected_by_exactly_one_suite():
@@ -15,3 +17,11 @@ def test_every_test_file_is_collected_by_exactly_one_suite():
             for suite in ("core", "rest")
         )
         assert core != rest, file
+
+
+def test_tests_that_the_architecture_names_are_core_tests():
+    page = (TESTS.parent / "docs/ARCHITECTURE.md").read_text()
+    named = re.findall(r"\| `([\w/]+/test_\w+\.py)`", page)
+
+    assert named
+    assert [name for name in named if is_left_out(TESTS / name, "core")] == []
