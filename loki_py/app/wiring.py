@@ -86,6 +86,7 @@ class Wired:
         certificates: the HTTP server's certificates; None without TLS.
         admin_app: the ASGI app of the admin listener; None if that is not configured.
         has_web_ui: whether the process serves the web UI.
+        pushes: None without a distributor.
     """
 
     app: Front
@@ -94,6 +95,7 @@ class Wired:
     admin_app: Front | None
     has_web_ui: bool
     store: WiredStore
+    pushes: DistributorBackend | None
     ingesters: Ingesters
     loop_lag: LoopLag
     workers: "WorkerPool | None"
@@ -200,6 +202,7 @@ def wire(
         admin_app=admin,
         has_web_ui="page" in _routers_of(base),
         store=base.store,
+        pushes=pushes,
         ingesters=ingesters,
         loop_lag=base.loop_lag,
         workers=base.workers,

@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import inspect
 import json
 import pickle
 from collections.abc import Callable, Mapping
@@ -233,14 +232,9 @@ class Server:
             try:
                 if self._wired is not None and not self._stopping.is_set():
                     self._requests[task] = None
-                    route = self._wired.app._pushes["/loki/api/v1/push"]
                     with contextlib.suppress(TimeoutError):
                         async with asyncio.timeout(timeout_s):
-                            await work(
-                                inspect.getclosurevars(route.acceptor.submit).nonlocals[
-                                    "distributor"
-                                ]
-                            )
+                            await work(self._wired.pushes.distributor)
                         is_done = True
             finally:
                 self._requests.pop(task, None)
