@@ -40,8 +40,7 @@ def test_every_option_has_help_text():
 def test_every_documented_option_exists():
     known = {
         name
-        for group in (commands(), commands()["inspect"].commands)
-        for command in group.values()
+        for command in commands().values()
         for parameter in command.params
         for name in (*parameter.opts, *parameter.secondary_opts)
     }
