@@ -31,8 +31,7 @@ OUTDATED_TESTS: dict[str, str] = {}
 RENAMED = {
     r"api\.auth\.claims": "api.auth.jwt_claims",
     r"loki_py\.api\.server": "loki_py.api.server.application",
-    r"import route, server": "import route; import loki_py.api.server.application",
-    r"setattr\(server,": "setattr(loki_py.api.server.application,",
+    r"(?<=import route), server": "; import loki_py.api.server.application as server",
     r"loki_py\.ring\.status": "loki_py.cluster.status.ring_status",
     r"loki_py\.wire\.push\b": "loki_py.wire.push.decoder",
     r"loki_py\.wire\.(push|otlp|syslog)_": r"loki_py.wire.\1.",
