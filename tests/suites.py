@@ -41,8 +41,11 @@ PATTERNS = (
 )
 EXCEPTIONS = (
     "chunks/block/test_block_times.py",
+    "chunks/pack/test_bloom_filters.py",
+    "chunks/pack/test_pack_rollups.py",
     "chunks/pack/test_pack_scan.py",
     "chunks/pack/test_packs_in_lakes.py",
+    "chunks/pack/test_parquet_footer.py",
     "chunks/pack/test_promoted_fields.py",
     "cluster/replicas/test_assignment.py",
     "ingester/flush/test_lost_flushes.py",
@@ -50,10 +53,14 @@ EXCEPTIONS = (
     "logql/exec/test_many_series.py",
     "logql/exec/test_naive_agreement.py",
     "logql/stages/test_addresses.py",
+    "logql/stages/test_fields.py",
     "logql/stages/test_parser_stages.py",
+    "logql/stages/test_search.py",
     "querier/test_flushed_copies.py",
     "querier/test_index_days.py",
     "querier/test_refreshes.py",
+    "querier/test_store_reader.py",
+    "querier/test_volume.py",
 )
 """These take long, mostly for random cases, or need further libraries."""
 
