@@ -2,12 +2,15 @@
 
 import asyncio
 import time
+from functools import partial
 
 import pytest
+from fakes import waiting
 from fakes.identity_provider import DISCOVERY, IdentityProvider, bearer, running_store
-from fakes.waiting import eventually
 
 from loki_py.api.auth import discovery
+
+eventually = partial(waiting.eventually, seconds=10)
 
 LABELS = "/loki/api/v1/labels"
 ROLE = {"name": "all", "claims": {"sub": "*"}, "tenants": ["fake"], "scopes": ["write"]}

@@ -17,7 +17,7 @@ def until(fact: Callable[[], object], failure="not so", *, seconds=WAIT_S_MAX):
     return found
 
 
-async def eventually(fact: Callable[[], object], seconds=60):
+async def eventually(fact: Callable[[], object], seconds=30):
     """Like `until`, while other tasks run; `fact` may return an awaitable."""
     async with asyncio.timeout(seconds):
         while True:

@@ -4,15 +4,16 @@ import asyncio
 import contextlib
 import subprocess
 import time
+from functools import partial
 
 import pytest
 import pytest_asyncio
 from aetcd import rpc
+from fakes import waiting
 from fakes.certificates import Authority
 from fakes.etcd_server import EtcdServer
 from fakes.forwarder import Forwarder
 from fakes.required import require
-from fakes.waiting import eventually
 
 from loki_py.base.runtime.clock import SystemClock
 from loki_py.config.ring_schema import EtcdConfig
@@ -23,6 +24,8 @@ from loki_py.ring.lifecycler import Lifecycler
 from loki_py.ring.settings import OwnInstance, RingSettings
 from loki_py.ring.tokens import shares_of
 from loki_py.ring.watcher import RingWatcher
+
+eventually = partial(waiting.eventually, seconds=60)
 
 pytestmark = pytest.mark.slow
 

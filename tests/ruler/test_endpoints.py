@@ -4,12 +4,13 @@ import asyncio
 import base64
 import hashlib
 import hmac
+from functools import partial
 from urllib.parse import parse_qs
 
 import pytest
+from fakes import waiting
 from fakes.http_receiver import HttpReceiver
 from fakes.rigs.remote_writes import S, Writing, arrived, names
-from fakes.waiting import eventually
 
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.client.connection import RequestFailed
@@ -25,6 +26,8 @@ from loki_py.ruler.endpoints import (
     retry_after_s,
 )
 from loki_py.ruler.receivers import RemoteWriteTargets, alertmanager_target
+
+eventually = partial(waiting.eventually, seconds=10)
 
 KEYS = {"region": "eu-west-1", "access_key": "made-up", "secret_key": "not-secret"}
 ROLE = b"""<AssumeRoleResponse><AssumeRoleResult><Credentials>

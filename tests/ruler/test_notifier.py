@@ -1,11 +1,12 @@
 """The notifier delivers alerts to each Alertmanager independently."""
 
 import json
+from functools import partial
 
 import pytest
+from fakes import waiting
 from fakes.certificates import Authority
 from fakes.http_receiver import HttpReceiver
-from fakes.waiting import eventually
 from prometheus_client import CollectorRegistry, generate_latest
 
 from loki_py.base.runtime.clock import ManualClock
@@ -14,6 +15,8 @@ from loki_py.ruler import notifier as notifiers
 from loki_py.ruler.metrics import NotifierMetrics
 from loki_py.ruler.notifier import Notification, Notifier
 from loki_py.ruler.receivers import Alertmanagers
+
+eventually = partial(waiting.eventually, seconds=10)
 
 
 @pytest.fixture

@@ -1,15 +1,18 @@
 """Remote write delivers samples in order and once, despite failures and restarts."""
 
 import asyncio
+from functools import partial
 
 import pytest
+from fakes import waiting
 from fakes.format_pages import hex_example
 from fakes.http_receiver import HttpReceiver
 from fakes.rigs.remote_writes import HOUR_NS, Writing, arrived, names
-from fakes.waiting import eventually
 
 from loki_py.ruler import remote_write, sample_files
 from loki_py.wire.remote_write import decompressed, encode_samples
+
+eventually = partial(waiting.eventually, seconds=10)
 
 
 @pytest.fixture

@@ -3,13 +3,14 @@
 import asyncio
 import threading
 from collections import Counter
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
+from fakes import waiting
 from fakes.memory_store import MemoryStore
 from fakes.rigs.rule_groups import SHOP, World, named
 from fakes.rigs.rulers import INTERVAL_NS, MS, RECORD, Rulers, S
-from fakes.waiting import eventually
 from prometheus_client import generate_latest
 
 from loki_py.base.runtime.clock import SystemClock
@@ -27,6 +28,8 @@ from loki_py.ruler.group_run import GroupRun
 from loki_py.ruler.group_task import last_due_ns, offset_ns_of
 from loki_py.ruler.groups import Rule
 from loki_py.ruler.service import IDLE_POLLS, Peers
+
+eventually = partial(waiting.eventually, seconds=10)
 
 ALERT = Rule(alert="A", expr="vector(1)")
 

@@ -2,14 +2,15 @@
 
 import json
 from dataclasses import replace
+from functools import partial
 from urllib.parse import parse_qs, urlsplit
 
 import pytest
+from fakes import waiting
 from fakes.http_receiver import HttpReceiver
 from fakes.memory_store import MemoryStore
 from fakes.rigs.rule_groups import SHOP, World
 from fakes.rigs.rulers import RECORD, Rulers, S
-from fakes.waiting import eventually
 from pydantic import ValidationError
 
 from loki_py.client.connection import RequestFailed
@@ -20,6 +21,8 @@ from loki_py.ruler.alert_store import alerts_prefix
 from loki_py.ruler.endpoints import Endpoint
 from loki_py.ruler.groups import Rule
 from loki_py.ruler.receivers import webhook_target
+
+eventually = partial(waiting.eventually, seconds=10)
 
 EXPR = 'sum by (app) (count_over_time({a="b"} |= "x" [5m] offset 1m)) > 0'
 RULE = Rule(alert="Many", expr=EXPR, labels={"team": "x"}, annotations={"s": "t"})

@@ -2,14 +2,15 @@
 
 import contextlib
 import socket
+from functools import partial
 from unittest.mock import Mock
 
 import pytest
+from fakes import waiting
 from fakes.fault_proxy import FaultProxy
 from fakes.memcached_server import MemcachedServer
 from fakes.memory_store import MemoryStore
 from fakes.rigs.remote_caches import DATA, KEYS, PROBE_NS, reads_are_right
-from fakes.waiting import until
 from prometheus_client import CollectorRegistry
 from pymemcache import Client
 
@@ -21,6 +22,8 @@ from loki_py.storage.cache.abc import CacheMetrics, cache_key, encode_value
 from loki_py.storage.cache.memcached import memcached_backend
 from loki_py.storage.cache.remote import Breaker, RemoteCache
 from loki_py.storage.cache.store import CachingStore
+
+until = partial(waiting.until, seconds=10)
 
 pytestmark = pytest.mark.slow
 

@@ -1,14 +1,15 @@
 """The cache on real Redis servers: alone, as a cluster, and behind a sentinel."""
 
 import contextlib
+from functools import partial
 
 import pytest
 import redis
+from fakes import waiting
 from fakes.certificates import Authority
 from fakes.fault_proxy import FaultProxy
 from fakes.redis_server import RedisServer
 from fakes.rigs.remote_caches import KEYS, PROBE_NS, reads_are_right
-from fakes.waiting import until
 from prometheus_client import CollectorRegistry
 
 from launcher.ports import free_port
@@ -21,6 +22,8 @@ from loki_py.config.loader import parse_config
 from loki_py.storage.cache.abc import CacheMetrics
 from loki_py.storage.cache.redis import redis_backend
 from loki_py.storage.cache.remote import Breaker, RemoteCache
+
+until = partial(waiting.until, seconds=10)
 
 pytestmark = pytest.mark.slow
 
