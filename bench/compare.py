@@ -37,6 +37,7 @@ _LIVE = "live.py", "--seconds=7", "--history=120", "--settle=0"
 _PHASES = "--phases=agents,panels,most_panels,most_pushes"
 WORKLOADS = {
     "mixed": (*_DISK, "--megabytes=40"),
+    "varied": (*_QUERIES, "--varied", "--megabytes=40", "--states=flushed,compacted"),
     "month": (
         *_QUERIES, "--sparse", "--days=30", "--flushes=1", "--megabytes=150",
         "--states=compacted",

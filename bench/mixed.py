@@ -7,6 +7,7 @@
              --streams 100000                multiply them, see multiplied_logs.py
              --growth                        first at a tenth of the size
              --sparse                        50 equally busy streams, see sparse_logs.py
+             --varied                        lines that all differ, see varied_logs.py
              --repeat 5                      report the median of this many query runs
              --program PATH                  the `loki-py` of another version
              --loki URL PID                  an empty Loki that stores on disk
@@ -44,6 +45,7 @@ from bench.workloads.multiplied_logs import MultipliedLogs
 from bench.workloads.queries import Query, expected_of, queries_of
 from bench.workloads.real_logs import RealLogs
 from bench.workloads.sparse_logs import SparseLogs
+from bench.workloads.varied_logs import VariedLogs
 from launcher.ports import free_port
 
 DISK_STATES = ("hot", "flushed", "compacted")
@@ -72,8 +74,9 @@ def workload_of(args: argparse.Namespace) -> tuple[Logs, list[Query]]:
         logs = MultipliedLogs(args.real, **size, **times)
     elif args.real:
         logs = RealLogs(args.real, **times)
-    elif args.sparse:
-        logs = SparseLogs(seed=args.seed, megabytes=args.megabytes, **times)
+    elif args.sparse or args.varied:
+        kind = SparseLogs if args.sparse else VariedLogs
+        logs = kind(seed=args.seed, megabytes=args.megabytes, **times)
     else:
         logs = Workload(seed=args.seed, megabytes=args.megabytes, **times)
         return logs, queries_of(logs)
@@ -309,6 +312,7 @@ def arguments() -> argparse.Namespace:
     logs = parser.add_mutually_exclusive_group()
     logs.add_argument("--real", type=Path, nargs="+", metavar="FILE")
     logs.add_argument("--sparse", action="store_true")
+    logs.add_argument("--varied", action="store_true")
     parser.add_argument("--streams", type=int, help="multiply the real logs")
     parser.add_argument("--growth", action="store_true")
     parser.add_argument("--repeat", type=int, default=1, help="runs of each query")

@@ -22,7 +22,7 @@ class Scenario:
     cause: str
 
 
-def scenario_of(kind: str, *, shape: str = "nested", **options) -> Scenario:
+def scenario_of(kind: str, *, style: str = "nested", **options) -> Scenario:
     """Return a scenario with an incident in the busiest service of one line format.
 
     Args:
@@ -31,7 +31,7 @@ def scenario_of(kind: str, *, shape: str = "nested", **options) -> Scenario:
         options: passed to `Workload`.
     """
     calm = Workload(**options)
-    service = calm.services_of(shape)[0].name
+    service = calm.services_of(style)[0].name
     start_ns = calm.end_ns - (calm.end_ns - calm.start_ns) // 5
     during = partial(Incident, service, start_ns, calm.end_ns)
     if kind == "exception":

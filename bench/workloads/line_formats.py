@@ -1,8 +1,8 @@
 """The log line formats of the services in the mixed workload.
 
 An event is a row of a frame from `mixed_logs.py`. A format is a Polars expression that
-renders an event as a line. A shape is a family of formats, such as nested JSON or
-logfmt. Services of one shape act as if they shared a logging library: they agree on the
+renders an event as a line. A style is a family of formats, such as nested JSON or
+logfmt. Services of one style act as if they shared a logging library: they agree on the
 names and nesting of the common fields. Key order, spacing and extra fields differ from
 service to service.
 """
@@ -53,7 +53,7 @@ Tree = dict[str, "pl.Expr | Tree"]
 
 @dataclass(frozen=True)
 class Schema:
-    """The names and nesting of the common fields in the services of one shape."""
+    """The names and nesting of the common fields in the services of one style."""
 
     paths: Mapping[str, tuple[str, ...]]
 

@@ -3,8 +3,8 @@
     python -m bench.workloads.mixed_logs --megabytes 1      print sample lines
 
 There are 48 services, with about 290 streams of very different sizes. Each service logs
-in one of six shapes: nested JSON, flat JSON, logfmt, access logs, plain text, or
-sentences with eight metadata fields. Each shape has its own namespace. A few lines of
+in one of six styles: nested JSON, flat JSON, logfmt, access logs, plain text, or
+sentences with eight metadata fields. Each style has its own namespace. A few lines of
 every service are not in its format.
 
 A frame is a DataFrame with a row for each entry. Its columns are `stream` (an index
@@ -35,7 +35,7 @@ DAY_NS = 24 * HOUR_NS
 FRAME_LINES_MAX = 200_000
 SAMPLE_LINES = 5_000
 
-SHAPES = {  # shape: (number of services, fraction of all lines)
+STYLES = {  # style: (number of services, fraction of all lines)
     "nested": (14, 0.33),
     "flat": (6, 0.12),
     "logfmt": (8, 0.13),
@@ -93,7 +93,7 @@ class Service:
     """A service with its own line format; it logs the fraction `share` of all lines."""
 
     name: str
-    shape: str
+    style: str
     share: float
     line: pl.Expr
 
@@ -149,9 +149,9 @@ class Workload:
         self.seed, self.megabytes, self.incidents = seed, megabytes, incidents
         self.start_ns, self.end_ns = start_ns, start_ns + span_ns
         rng = random.Random(seed)
-        names = rng.sample(NAMESPACES, len(SHAPES))
-        self.namespaces = dict(zip(SHAPES, names, strict=True))
-        self.schemas = {s: Schema.drawn(rng, nested=s == "nested") for s in SHAPES}
+        names = rng.sample(NAMESPACES, len(STYLES))
+        self.namespaces = dict(zip(STYLES, names, strict=True))
+        self.schemas = {s: Schema.drawn(rng, nested=s == "nested") for s in STYLES}
         self.services = _services(self.schemas, rng)
         self.streams: list[dict[str, str]] = []
         self._stream_shares: list[float] = []
@@ -165,16 +165,16 @@ class Workload:
         for weight in weights:
             labels = {
                 "cluster": rng.choice(CLUSTERS),
-                "namespace": self.namespaces[service.shape],
+                "namespace": self.namespaces[service.style],
                 "pod": f"{service.name}-{rng.getrandbits(32):08x}",
                 "service_name": service.name,
             }
             self.streams.append(labels)
             self._stream_shares.append(service.share * weight / sum(weights))
 
-    def services_of(self, shape: str) -> list[Service]:
-        """Return the services of one shape, the busiest first."""
-        return [service for service in self.services if service.shape == shape]
+    def services_of(self, style: str) -> list[Service]:
+        """Return the services of one style, the busiest first."""
+        return [service for service in self.services if service.style == style]
 
     def busiest_pod_of(self, service: str) -> str:
         pairs = zip(self._stream_shares, self.streams, strict=True)
@@ -246,12 +246,12 @@ def _services(schemas: dict[str, Schema], rng: random.Random) -> list[Service]:
     names = [f"{domain}-{role}" for domain in DOMAINS for role in ROLES]
     rng.shuffle(names)
     services = []
-    for shape, (count, share) in SHAPES.items():
+    for style, (count, share) in STYLES.items():
         weights = [rank**-1.3 for rank in range(1, count + 1)]
         for weight in weights:
-            line = FORMATS[shape](schemas[shape], rng)
+            line = FORMATS[style](schemas[style], rng)
             own_share = share * weight / sum(weights)
-            services.append(Service(names.pop(), shape, own_share, line))
+            services.append(Service(names.pop(), style, own_share, line))
     return services
 
 

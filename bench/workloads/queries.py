@@ -67,11 +67,12 @@ class Query:
         times: tuple[int, int] | None = None,
         kind: str = "scan",
         route: str = "query_range",
+        logsql: str = "",
     ) -> "Query":
-        """Return a query with no LogsQL equivalent; by default over the whole range."""
+        """Return a query, by default over the whole range."""
         times = times or (logs.start_ns, logs.end_ns)
         selected = streams & TIMESTAMP.is_between(*times, "left")
-        return cls(name, kind, logql, "", reference, selected, where, *times, route)
+        return cls(name, kind, logql, logsql, reference, selected, where, *times, route)
 
     @property
     def path(self) -> str:
@@ -109,17 +110,17 @@ class _Scope:
     """
 
     def __init__(
-        self, workload: Workload, shape: str = "", service: int | None = None
+        self, workload: Workload, style: str = "", service: int | None = None
     ) -> None:
         self.start_ns, self.end_ns = workload.start_ns, workload.end_ns
         self.step_s = (self.end_ns - self.start_ns) // NS_PER_S // STEPS
-        self._schema = workload.schemas[shape or "flat"]
-        if not shape:
+        self._schema = workload.schemas[style or "flat"]
+        if not style:
             self._selector, self._streams = '{cluster=~".+"}', ANY
             return
-        name, value = "namespace", workload.namespaces[shape]
+        name, value = "namespace", workload.namespaces[style]
         if service is not None:
-            name, value = "service_name", workload.services_of(shape)[service].name
+            name, value = "service_name", workload.services_of(style)[service].name
         self._selector, self._streams = f'{{{name}="{value}"}}', pl.col(name) == value
 
     def by(self, *fields: str) -> dict[str, str]:
@@ -221,12 +222,12 @@ def _limited(workload: Workload) -> Iterator[Query]:
 def _searches(workload: Workload) -> Iterator[Query]:
     every, frame = _Scope(workload), next(workload.frames())
 
-    def an_id(shape: str, column: str) -> str:
-        rows = frame.filter(IS_REQUEST, namespace=workload.namespaces[shape])
+    def an_id(style: str, column: str) -> str:
+        rows = frame.filter(IS_REQUEST, namespace=workload.namespaces[style])
         return rows[column][len(rows) // 2]
 
     def in_any_field(field: str, condition: str) -> str:
-        names = [workload.schemas[shape].dotted(field) for shape in ("nested", "flat")]
+        names = [workload.schemas[style].dotted(field) for style in ("nested", "flat")]
         return " or ".join(f"{name}:{condition}" for name in ("_msg", *names))
 
     in_line, nested_id = an_id("logfmt", "request_id"), an_id("nested", "request_id")

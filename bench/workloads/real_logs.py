@@ -37,6 +37,9 @@ DURATION_KEY = r'"([\w.]*(?:took|duration|latency|elapsed)\w*)": ?[0-9]+[,}]'
 """How the keys of a JSON line's status and duration are recognized."""
 INSIGHT_NS = 4 * HOUR_NS
 NUMBER = r"\b(?P<n>[0-9]{2,3})\b"
+BRACKETED = r"\[(?P<n>[A-Za-z]+)\]"
+SECOND_WORD = "<_> <n> <_>"
+SERIES_MAX = 500
 LABEL_NAME = "[a-z]+(_[a-z]+)*"
 ALL = '{service_name=~".+"}'
 SERVICE = pl.col("service_name")
@@ -85,7 +88,9 @@ class RealLogs:
         self._status, self._duration = map(self._key, (STATUS_KEY, DURATION_KEY))
         self._frame = self._frame.with_columns(
             field=LINE.str.json_path_match(f"$.{self._field or 'none'}"),
-            number=LINE.str.extract(NUMBER),
+            regexp=LINE.str.extract(NUMBER),
+            regexp_word=LINE.str.extract(BRACKETED),
+            pattern=LINE.str.extract("^[^ ]* ([^ ]*)"),
             status=_value_at(self._status),
             duration=_value_at(self._duration).cast(pl.Float64, strict=False),
         )
@@ -136,24 +141,29 @@ class RealLogs:
 
     def _limited(self) -> Iterator[Query]:
         common, rare = self._word(0.2), self._word(0.002)
-        for name, logql, where in (
-            ("newest_of_all", ALL, pl.lit(True)),
-            ("newest_parsed", f"{ALL} {ANY_FORMAT}", pl.lit(True)),
-            ("newest_with_word", f'{ALL} |= "{common}"', LINE.str.contains(common)),
-            ("newest_without_word", f'{ALL} != "{common}"', ~LINE.str.contains(common)),
+        has_common, every = LINE.str.contains(common), pl.lit(True)
+        for name, stages, twin, where in (
+            ("newest_of_all", "", "", every),
+            ("newest_parsed", ANY_FORMAT, "", every),
+            ("newest_with_word", f'|= "{common}"', f'~"{common}"', has_common),
+            ("newest_without_word", f'!= "{common}"', f'-~"{common}"', ~has_common),
         ):
-            yield Query.over(self, name, logql, Lines(), where, kind="limit")
-        yield Query.over(
-            self, "rare_word", f'{ALL} |= "{rare}"', Lines(), LINE.str.contains(rare)
-        )
+            yield Query.over(
+                self, name, f"{ALL} {stages}", Lines(), where, kind="limit",
+                logsql=f"{ALL} {twin}",
+            )  # fmt: skip
+        yield self._search("rare_word", "|=", rare, f'~"{rare}"')
+
+    def _search(self, name: str, operator: str, text: str, twin: str) -> Query:
+        logql, where = f'{ALL} {operator} "{text}"', LINE.str.contains(text)
+        return Query.over(self, name, logql, Lines(), where, logsql=f"{ALL} {twin}")
 
     def _searches(self) -> Iterator[Query]:
         ids = self._sample["line"].str.extract(r"\b([0-9a-f]{16,})\b").drop_nulls()
         if len(ids):
             long, short = ids[len(ids) // 2], ids[len(ids) // 3][:SHORT_ID_CHARACTERS]
-            for name, text in (("id_in_lines", long), ("short_id_in_lines", short)):
-                logql = f'{ALL} |= "{text}"'
-                yield Query.over(self, name, logql, Lines(), LINE.str.contains(text))
+            yield self._search("id_in_lines", "|=", long, f'"{long}"')
+            yield self._search("short_id_in_lines", "|=", short, f'"{short}"*')
         counts = {
             name: self._sample[column].drop_nulls().n_unique()
             for name, column in self.metadata.items()
@@ -165,11 +175,10 @@ class RealLogs:
             value = values[len(values) // 2]
             logql = f"{ALL} | {name}={_quoted(value)}"
             where = pl.col(self.metadata[name]) == value
-            yield Query.over(self, "id_in_metadata", logql, Lines(), where)
+            twin = f"{ALL} {name}:={_quoted(value)}"
+            yield Query.over(self, "id_in_metadata", logql, Lines(), where, logsql=twin)
         word = f"(?i){self._word(0.001)}"
-        logql = f'{ALL} |~ "{word}"'
-        where = LINE.str.contains(word)
-        yield Query.over(self, "word_in_any_case", logql, Lines(), where)
+        yield self._search("word_in_any_case", "|~", word, f'~"{word}"')
 
     def _counts(self) -> Iterator[Query]:
         step_s, by = self._step_s, {"service_name": "service_name"}
@@ -177,7 +186,7 @@ class RealLogs:
         yield Query.over(
             self, "volume_histogram",
             f"sum by ({', '.join(levels)}) (count_over_time({ALL} [{step_s}s]))",
-            Samples(step_s, summed_over=levels),
+            Samples(step_s, summed_over=levels), logsql=_counted(ALL, step_s, "level"),
         )  # fmt: skip
         yield Query.over(
             self, "bytes_by_service",
@@ -196,25 +205,36 @@ class RealLogs:
             yield Query.over(
                 self, name, f"sum by (service_name) ({counted})",
                 Samples(step_s, by), LINE.str.contains(text), times=times,
+                logsql=_counted(f'{ALL} ~"{text}"', step_s, "service_name"),
             )  # fmt: skip
 
     def _parsed(self) -> Iterator[Query]:
         step_s = self._step_s
         busiest = self._frame["service_name"].mode().sort()[0]
-        numbers = f"{{service_name={_quoted(busiest)}}} | regexp `{NUMBER}`"
-        yield Query.over(
-            self, "count_by_regexp",
-            f"sum by (n) (count_over_time({numbers} [{step_s}s]))",
-            Samples(step_s, {"n": "number"}), streams=busiest == SERVICE,
-        )  # fmt: skip
+        selector = f"{{service_name={_quoted(busiest)}}}"
+        for column, stage, twin in (
+            ("regexp", f"regexp `{NUMBER}`", f"extract_regexp `{NUMBER}`"),
+            ("regexp_word", f"regexp `{BRACKETED}`", f"extract_regexp `{BRACKETED}`"),
+            ("pattern", f"pattern `{SECOND_WORD}`", f"extract `{SECOND_WORD}`"),
+        ):
+            values = self._frame.filter(service_name=busiest)[column]
+            if column == "regexp" or values.n_unique() <= SERIES_MAX:
+                yield Query.over(
+                    self, f"count_by_{column}",
+                    f"sum by (n) (count_over_time({selector} | {stage} [{step_s}s]))",
+                    Samples(step_s, {"n": column}), streams=busiest == SERVICE,
+                    logsql=_counted(f"{selector} | {twin}", step_s, "n"),
+                )  # fmt: skip
         if name := self._field:
             services = "|".join(map(pl.escape_regex, self._json_services))
-            parsed = f"{{service_name=~{_quoted(services)}}} | json"
+            selector = f"{{service_name=~{_quoted(services)}}}"
+            parsed = f"{selector} | json"
             yield Query.over(
                 self, "count_by_json_field",
                 f'sum by ({name}) (count_over_time({parsed} | {name}!="" [{step_s}s]))',
                 Samples(step_s, {name: "field"}), pl.col("field") != "",
                 streams=SERVICE.is_in(self._json_services),
+                logsql=_counted(f"{selector} {name}:*", step_s, name),
             )  # fmt: skip
 
     def _requests(self) -> Iterator[Query]:
@@ -229,33 +249,41 @@ class RealLogs:
         picked = f'{selector} | json code=`[{_quoted(key)}]` | __error__=""'
         unwrapped = f'{parsed} | {duration}!="" | unwrap {duration}'
         word = f"(?i){self._word(0.001)}"
-        for name, logql, reference, where in (
+        by_status = _counted(f"{selector} {_quoted(key)}:*", step_s, _quoted(key))
+        took = _quoted(self._duration)
+        for name, logql, reference, where, twin in (
             (
                 "count_by_json_status",
                 f'sum by ({status}) (count_over_time({parsed} | {status}!="" [$step]))',
                 Samples(step_s, {status: "status"}), pl.col("status").is_not_null(),
+                by_status,
             ),
             (
                 "count_by_json_path",
                 f'sum by (code) (count_over_time({picked} | code!="" [$step]))',
                 Samples(step_s, {"code": "status"}), pl.col("status").is_not_null(),
+                by_status,
             ),
             (
                 "max_of_json_duration",
                 f"max_over_time({unwrapped} [$step]) by ()",
                 Samples(step_s, value=pl.max("duration")),
                 pl.col("duration").is_not_null(),
+                f"{selector} {took}:* | stats by (_time:{step_s}s) max({took}) value",
             ),
             (
                 "word_of_one_service",
                 f'sum(count_over_time({selector} |~ "{word}" [$step]))',
                 Samples(step_s), LINE.str.contains(word),
+                _counted(f'{selector} ~"{word}"', step_s),
             ),
         ):  # fmt: skip
             if duration or "duration" not in name:
                 text = logql.replace("$step", f"{step_s}s")
                 streams = service == SERVICE
-                yield Query.over(self, name, text, reference, where, streams=streams)
+                yield Query.over(
+                    self, name, text, reference, where, streams=streams, logsql=twin
+                )
 
     def _insights(self) -> Iterator[Query]:
         times = self.end_ns - INSIGHT_NS, self.end_ns
@@ -292,6 +320,11 @@ def records_of(file: Path) -> list[Record]:
     if not records:
         sys.exit(f"{file} has no entries")
     return sorted(records, key=lambda record: record.ns)
+
+
+def _counted(logsql: str, step_s: int, *names: str) -> str:
+    groups = ", ".join([f"_time:{step_s}s", *names])
+    return f"{logsql} | stats by ({groups}) count() value"
 
 
 def _value_at(key: str) -> pl.Expr:
