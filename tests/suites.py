@@ -24,6 +24,8 @@ PATTERNS = (
     "ingester",
     "index",
     "chunks",
+    "shapes/test_shape_examples.py",
+    "shaping",
     "storage/s3/test_minio_contract.py",
     "storage/cache/test_memcached.py",
     # Queries.
@@ -46,7 +48,6 @@ EXCEPTIONS = (
     "chunks/pack/test_pack_scan.py",
     "chunks/pack/test_packs_in_lakes.py",
     "chunks/pack/test_parquet_footer.py",
-    "chunks/pack/test_promoted_fields.py",
     "cluster/replicas/test_assignment.py",
     "ingester/flush/test_lost_flushes.py",
     "ingester/wal/test_wal_kill.py",

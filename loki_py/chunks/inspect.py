@@ -18,6 +18,7 @@ from loki_py.chunks.pack.byte_ranges import ByteRange
 from loki_py.chunks.pack.footer import PackFooter
 from loki_py.chunks.pack.format import FORMAT_VERSION
 from loki_py.errors import CorruptData
+from loki_py.shapes.masked import Detail
 
 Row: TypeAlias = Mapping[str, Any]
 
@@ -52,9 +53,9 @@ def pack_rows(buffer: "pa.Buffer", *, check: bool = True) -> Iterator[Row]:
     for number, group in enumerate(footer.row_groups.iter_rows(named=True)):
         ranges = parquet.excerpt(np.array([number]), parquet.column_names).ranges()
         state = _ranges_state(buffer, footer, ranges) if check else NOT_CHECKED
-        promoted = footer.promoted[number]
-        fields = f"{promoted.parser}: {', '.join(promoted.columns)}" if promoted else ""
-        yield {"row_group": number, **group, "promoted": fields, "state": state}
+        detail = Detail(footer.shape_details[number] if footer.shapes else 0)
+        shapes = detail.name.lower() if detail else ""
+        yield {"row_group": number, **group, "shapes": shapes, "state": state}
     yield from chunks.iter_rows(named=True)
 
 
@@ -103,6 +104,8 @@ def _sections_of(footer: PackFooter) -> dict[str, list[ByteRange]]:
         sections["Bloom filters"] = [(footer.filters.start, filters_bytes)]
     if footer.rollups:
         sections["rollups"] = [(each.offset, each.length) for each in footer.rollups]
+    if footer.shapes:
+        sections["shapes"] = [(each.offset, each.length) for each in footer.shapes]
     if footer.version == FORMAT_VERSION:
         start, end = footer.checksums.ends[-2:].tolist()
         sections["Parquet footer"] = [(start, end - start)]

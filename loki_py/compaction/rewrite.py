@@ -30,11 +30,11 @@ from loki_py.compaction.output import SpanPacks, Upload
 from loki_py.compaction.plan import Merge, StoredPack
 from loki_py.errors import CorruptData, ObjectNotFound, TruncatedData
 from loki_py.index.files import PackEntry
-from loki_py.logql.stages.promoted import parse_lines
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.tombstones import StreamTombstones
 from loki_py.scan.spec import TIMES_ONLY, Columns
+from loki_py.shaping.shaper import masked_lines_of
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.fetch import prefetched
 from loki_py.storage.packs import open_pack
@@ -146,7 +146,7 @@ class Rewriter:
             has_rest=has_rest,
             is_merged=True,
             has_digests=False,
-            parser=parse_lines,
+            shaper=masked_lines_of,
             row_group_bytes=MERGED_ROW_GROUP_BYTES,
         )
         return SpanPacks(

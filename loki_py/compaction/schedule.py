@@ -202,7 +202,7 @@ def _for_conflict(
 
 
 def _gains_alone(file: FileSummary) -> bool:
-    """Return whether a file is worth time slices and promoted fields by itself."""
+    """Return whether a file is worth time slices by itself."""
     return not file.is_merged and file.size_bytes >= windows.PACK_BYTES_MIN
 
 

@@ -3,5 +3,5 @@
 Reading order: `ast`; `literals`, `lexer`, `cursor`, `parser` with its parts
 `parser_metric` and `parser_log`; `regexps`, `patterns` (syntax inside strings),
 `checks`, `required_strings`, `prefilter`; `printer`; `template`; then `plan`,
-`query_spec`, `traits`, `row_test`, `field_table`, `stages` and `exec`.
+`query_spec`, `traits`, `row_test`, `field_table`, `stages`, `shapes` and `exec`.
 """

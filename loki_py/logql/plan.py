@@ -29,6 +29,7 @@ from loki_py.logql.exec.range_plan import (
 from loki_py.logql.exec.table import SlicedTable
 from loki_py.logql.exec.tree import data_of, result_range_of
 from loki_py.logql.parser import PARSED_CACHED_MAX
+from loki_py.logql.shapes.query import LeafShapes
 from loki_py.logql.stages.search import with_search
 from loki_py.model.results import Result
 from loki_py.scan.evaluators import EarlyStop, Evaluator
@@ -245,6 +246,7 @@ def _log_plan(
         columns=evaluator.columns,
         newest_first=not forward,
         prefilter=compiled.prefilter,
+        shapes=None if evaluator.keeps_all else LeafShapes(compiled.shapes),
         rows_wanted=limit if evaluator.keeps_all else 0,
     )
     return LogPlan(Leaf(scan, evaluator))

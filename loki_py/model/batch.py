@@ -54,8 +54,8 @@ class EntryBatch:
             by earlier versions may have.
         metadata_rest: map<large_string, large_string>[n] with the names beyond
             METADATA_COLUMNS_MAX; None if there are no such names, as is usual.
-        fields: the parsed fields of the lines, by name, if they were requested.
-            The query then does not need the lines themselves.
+        fields: if shapes replace the lines, what the query's parsers find in them. The
+            rows have then passed its line filters.
         found: a string that a search has found in each of the lines, or "".
     """
 
@@ -65,7 +65,7 @@ class EntryBatch:
     line: "pa.LargeStringArray | pa.StringViewArray | None"
     metadata: Mapping[str, "pa.LargeStringArray"] = field(default_factory=dict)
     metadata_rest: "pa.MapArray | None" = None
-    fields: "Mapping[str, pa.LargeStringArray] | None" = None
+    fields: "Mapping[str, pa.Array] | None" = None
     found: str = ""
 
     def __len__(self) -> int:

@@ -5,9 +5,9 @@ from dataclasses import dataclass, field, replace
 from operator import attrgetter
 
 from loki_py.model.matchers import Condition
-from loki_py.scan.line_fields import WantedFields
 from loki_py.scan.line_search import LineSearch
 from loki_py.scan.prefilter import Prefilter
+from loki_py.scan.shape_query import ShapeQuery
 from loki_py.scan.versions import Since
 
 ALL_METADATA = None
@@ -54,7 +54,7 @@ class Scan:
         columns: what to load.
         newest_first: in which order the fragments are wanted.
         prefilter: what every matching entry must contain.
-        fields: promoted fields that a reader may return instead of lines.
+        shapes: decides rows by their shapes; None if the lines must be read.
         rows_wanted: the entry limit of a log query whose pipeline drops no rows;
             otherwise 0.
         since: asks the sources what has changed; None if the result is not remembered.
@@ -66,7 +66,7 @@ class Scan:
     columns: Columns = field(default_factory=Columns)
     newest_first: bool = True
     prefilter: Prefilter = field(default_factory=Prefilter)
-    fields: WantedFields | None = None
+    shapes: ShapeQuery | None = None
     rows_wanted: int = 0
     since: Since | None = None
 
@@ -91,7 +91,8 @@ class ReadStats:
             same entries.
         chunks_deleted: chunks not read because tombstones cover them.
         rows_filtered: entries of packs whose metadata ruled them out.
-        rows_promoted: entries whose promoted fields were read in place of the line.
+        rows_promoted: entries of packs whose shapes replaced their lines.
+        rows_sifted: entries of packs that their shapes ruled out.
         blocks_searched: blocks whose lines were searched before rows were read.
         blocks_without: searched blocks that had no match.
         duplicates: rows dropped as duplicates.
@@ -122,6 +123,7 @@ class ReadStats:
     chunks_deleted: int = 0
     rows_filtered: int = 0
     rows_promoted: int = 0
+    rows_sifted: int = 0
     blocks_searched: int = 0
     blocks_without: int = 0
     duplicates: int = 0

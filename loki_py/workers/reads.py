@@ -128,7 +128,7 @@ class MainSource:
     async def select(self, tenant: str, scan: Scan) -> Selection:
         # Compiled filters cannot be sent, and a selection needs only the strings.
         strings = replace(scan.prefilter, row_filter=None, level_filter=None)
-        scan = replace(scan, prefilter=strings, fields=None)
+        scan = replace(scan, prefilter=strings, shapes=None)
         for _ in range(SELECTS_MAX):
             try:
                 async with self._slots.slot(tenant):

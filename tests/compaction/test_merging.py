@@ -17,7 +17,6 @@ from loki_py.compaction.schedule import Group
 from loki_py.compaction.workspace import Superseded
 from loki_py.deletion.due import Due
 from loki_py.index.files import MergeRecord, decode_index_file, encode_index_file
-from loki_py.logql.stages.promoted import parse_lines
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.object_keys import day_of
 from loki_py.model.tombstones import Retention, StreamRetention
@@ -130,9 +129,7 @@ async def test_many_files_are_merged_in_steps(world, monkeypatch):
         ('|> "level=<_>" or ""', lambda line: line[:6] in {"level=", ""}),
     ],
 )
-async def test_delete_predicate_sees_lines_not_promoted_columns(
-    world, rest, is_deleted
-):
+async def test_delete_predicate_sees_lines_not_shapes(world, rest, is_deleted):
     rng = random.Random(1)
 
     def line(level, **more):
@@ -144,9 +141,9 @@ async def test_delete_predicate_sees_lines_not_promoted_columns(
     lines += [line("error", **more) for more in odd]
     lines += ["level=debug password=x", ""]
     found = [({"app": "a"}, NOON + n, text) for n, text in enumerate(lines)]
-    flush(world.store, found, now_ns=NOON, is_merged=True, parser=parse_lines)
+    flush(world.store, found, now_ns=NOON, is_merged=True)
     [key] = world.objects("packs")
-    assert all(Pack.open(pa.py_buffer(world.store.get(key))).footer.promoted)
+    assert all(Pack.open(pa.py_buffer(world.store.get(key))).footer.shape_details)
     world.delete(f'{{app="a"}} {rest}')
 
     await world.settle()

@@ -1,8 +1,8 @@
 """Replay the conformance corpora over HTTP, with the lines in packs.
 
-They are flushed, or merged by the compactor after a restart. The core tests repeat this
-with lines in memory. Each corpus is pushed as its own tenant. Two workers read one
-corpus from block files, and the other from heads.
+They are flushed or merged, have shapes, and are read after a restart. The core tests
+repeat this with lines in memory. Each corpus is pushed as its own tenant. Two workers
+read one corpus from block files, and the other from heads.
 
 tests/conformance/README.md describes the corpus; `replay.py` compares the responses.
 """
@@ -27,7 +27,8 @@ from fakes.rigs.recorded_responses import (  # noqa: F401  # pytest finds them h
 )
 def url(request):
     has_workers = request.param == "workers"
-    with Server(SETTINGS | {"server.workers": str(2 * has_workers)}) as server:
+    own = {"server.workers": "2"} if has_workers else {"ingester.hot_tier_size": "0B"}
+    with Server(SETTINGS | own) as server:
         server.start()
         with Api(server.port, replay.TENANT) as api:
             is_merged = request.param == "merged"
@@ -35,9 +36,12 @@ def url(request):
                 push_corpus(server.url, tenant, *[api.flush] * is_merged)
                 if not has_workers or tenant == replay.TENANT:
                     api.flush()
-        if is_merged:
+        if not has_workers:
             server.restart()
+        if is_merged:
             merge(server)
+        if not has_workers:
+            assert lines_replaced_by_shapes(server) > 1_000
         yield server.url
 
 
@@ -47,3 +51,11 @@ def merge(server):
     days = json.loads(response.body)["days"]
     assert {day["tenant"] for day in days} == set(CORPORA)
     assert {day["problem"] for day in days} == {""}
+
+
+def lines_replaced_by_shapes(server):
+    query = 'sum by (status) (count_over_time({app="api"} | logfmt [1h]))'
+    params = {"query": query, "time": "2026-01-01T01:00:00Z"}
+    with Api(server.port, replay.TENANT) as api:
+        body = api.request("GET", "/loki/api/v1/query", params=params).body
+    return json.loads(body)["data"]["stats"]["skipped"]["lines"]["promoted"]

@@ -12,6 +12,7 @@ from loki_py.chunks.sorting import sort_and_deduplicate
 from loki_py.index.files import PackEntry, encode_index_file
 from loki_py.model.object_keys import index_key, pack_key
 from loki_py.querier.sources.packs import StoreReader
+from loki_py.shaping.shaper import masked_lines_of
 
 
 def flush(store, rows, *, now_ns, tenant="t", writer="i-0", **how):
@@ -22,6 +23,7 @@ def flush(store, rows, *, now_ns, tenant="t", writer="i-0", **how):
     sink = io.BytesIO()
     names = sorted(batch.metadata)
     has_rest = batch.metadata_rest is not None
+    how.setdefault("shaper", masked_lines_of)
     pack = PackWriter(
         sink,
         tenant=tenant,

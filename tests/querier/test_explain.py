@@ -7,10 +7,8 @@ from fakes.memory_store import MemoryStore
 
 from loki_py.api.query.stats import stats_of
 from loki_py.base.runtime.clock import ManualClock
-from loki_py.chunks.pack import promoted_fields
 from loki_py.cli.query.explain import plan_lines
 from loki_py.config.limits import Limits, StaticOverrides
-from loki_py.logql.stages.promoted import parse_lines
 from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.requests import RangeRequest
 from loki_py.querier.service import Querier
@@ -26,15 +24,14 @@ ROWS = [
 
 
 @pytest.fixture
-def stats_for(monkeypatch):
+def stats_for():
     """Yield a function that runs a query and returns its statistics.
 
     The store has the same entries from two replicas.
     """
-    monkeypatch.setattr(promoted_fields, "FIELDS_SHARE", 1)
     store, clock = MemoryStore(), ManualClock(START + 3600 * S)
     for writer in ("i-0", "i-1"):
-        flush(store, ROWS, now_ns=START, writer=writer, parser=parse_lines)
+        flush(store, ROWS, now_ns=START, writer=writer)
     reader = StoreReader(store, clock)
     executor = QueryExecutor(threads_count=2, concurrent_max=1, outstanding_max=1)
     querier = Querier(Sources([], reader), executor, StaticOverrides(Limits()), clock)
@@ -69,11 +66,18 @@ async def test_plan_lists_the_pruning_steps_and_tasks_of_each_scan(stats_for):
     assert (pruned_by(searched), searched["tasks"]) == ({"replicas": 3, "prune": 1}, [])
 
 
-async def test_plan_shows_promoted_fields_as_a_step_and_on_their_tasks(stats_for):
+async def test_plan_shows_replaced_lines_as_a_step_and_on_their_tasks(stats_for):
     [leaf] = (await stats_for('sum by (odd) (rate({app="a0"} | logfmt [1m]))'))["plan"]
 
     assert pruned_by(leaf)["fields"] == 100
-    assert [task.split()[-1] for task in leaf["tasks"]] == ["promoted"]
+    assert [task.split()[0] for task in leaf["tasks"]] == ["shapes"]
+
+
+async def test_plan_shows_the_rows_that_shapes_rule_out(stats_for):
+    stats = await stats_for('sum(rate({app="a0"} |= "odd=1" [1m]))')
+
+    assert pruned_by(stats["plan"][0])["shapes"] == 50
+    assert stats["skipped"]["lines"]["otherShapes"] == 50
 
 
 async def test_plan_of_a_repeated_query_shows_result_cache_hits(stats_for):

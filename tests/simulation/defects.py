@@ -14,6 +14,7 @@ from loki_py.holders.claims.own import OwnClaims
 from loki_py.holders.repairer import Repairer
 from loki_py.ingester.head.fragments import HeadFragment
 from loki_py.ingester.wal.segment_file import segment_numbers, segment_path
+from loki_py.logql.shapes.match_rule import samples_of
 from loki_py.scan.scopes import END_NS
 from loki_py.storage.listings import Position
 
@@ -74,6 +75,11 @@ def _pages_with_tokens(request, _what):
     yield (page := request(Position()))
     while page.token:
         yield (page := request(Position(page.token)))
+
+
+def _undoubted_samples(shapes, automaton):
+    doubts, samples = samples_of(shapes, automaton)
+    return doubts._replace(verdict=0 * doubts.verdict), samples
 
 
 DEFECTS: dict[str, dict[str, object]] = {
@@ -154,6 +160,8 @@ DEFECTS: dict[str, dict[str, object]] = {
     },
     # A listing ends with the first page that has no token.
     "believed-listing": {"storage.listings.whole_listing": _pages_with_tokens},
+    # A line filter takes one line of a shape for all, whatever its variables hold.
+    "wrong-shape-rule": {"logql.stages.line_filter.samples_of": _undoubted_samples},
 }
 """For each defect: the attributes of `loki_py` to patch, and their replacements."""
 

@@ -101,7 +101,7 @@ def _entry(rng: random.Random, stream: Pairs, timestamp_ns: int, parser: str) ->
     id_ = f"id{rng.getrandbits(128):032x}"
     level, status = rng.choice(LEVELS), rng.choice(STATUSES)
     took, words = rng.randrange(2000), " ".join(rng.choices(WORDS, k=2))
-    # Fields are only promoted if their columns are small relative to the lines.
+    # Variables are only stored if their columns are small relative to the lines.
     session = f"{rng.getrandbits(320):080x}"
     fields = {"level": level, "status": status, "http_ms": str(took)}
     if parser == "json":

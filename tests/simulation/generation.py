@@ -70,8 +70,8 @@ THRESHOLDS = {
     "logql.stages.search.SEARCHED_ROWS_MIN": (2,),
     "chunks.pack.order.ROW_GROUP_ROWS_MAX": (50, 300),
     "chunks.pack.page_search.SLICE_BYTES": (2_000,),
-    "chunks.pack.promoted_fields.FIELDS_SHARE": (1,),
-    "chunks.pack.promoted_fields.ROWS_MIN": (4,),
+    "chunks.pack.shape_writer.MERGED_SHARE": (1,),
+    "chunks.pack.shape_writer.ROWS_MIN": (4,),
     "compaction.external_sort.RUN_BYTES": (32 << 10,),
     "compaction.external_sort.STEP_BYTES": (32 << 10,),
     "compaction.merge.CHUNK_BYTES_MIN": (256,),
@@ -144,6 +144,19 @@ MEMORY_THRESHOLDS = {
 }
 """With these, caches evict all the time, and pools keep replacing their threads."""
 
+SHAPE_THRESHOLDS = {
+    "chunks.pack.shape_writer.BLOCK_ROWS": (30, 1 << 16),
+    "chunks.pack.shape_writer.STRETCH_ROWS": (20, 1 << 15),
+    "chunks.pack.shape_writer.ROWS_MIN": (1, 4),
+    "logql.shapes.rule.TRIAL_BYTES_MIN": (0, 1 << 20),
+    "querier.plan.portions.RARE_RATIO": (0, 4),
+    "querier.plan.portions.SIFTED_BYTES_MIN": (0,),
+    "querier.plan.shapes.JOINED_ROWS_MAX": (50, 150_000),
+    "querier.sources.packs.SHAPES_BYTES_MAX": (20_000, 1 << 27),
+    "shaping.shaper.FEW_SHAPES": (1, 8, 128),
+}
+"""With these, small packs have shapes of every kind, and log queries use them too."""
+
 ACTIVITIES = ((1, 1, 1), (20, 4, 1), (60, 1, 1))
 """The relative weights with which steps pick each tenant; a seed uses one triple."""
 
@@ -210,6 +223,8 @@ def _setup_of(rng: random.Random, seed: int, theme: Theme) -> Setup:
         thresholds |= _some_of(rng, WORKER_THRESHOLDS, 0.8)
     if seed % 7 < 2:
         thresholds |= _some_of(random.Random(seed), MEMORY_THRESHOLDS, 0.8)
+    if seed % 4 != 2:
+        thresholds |= _some_of(random.Random(seed), SHAPE_THRESHOLDS, 1)
     return Setup(
         seed,
         nodes,

@@ -59,7 +59,8 @@ OPTIMIZATIONS = {
     "Bloom filters": ("skipped", "rowGroups", "withoutText"),
     "searched blocks": ("skipped", "blocks", "searched"),
     "rollups": ("skipped", "lines", "summedUp"),
-    "promoted columns": ("skipped", "lines", "promoted"),
+    "lines replaced by shapes": ("skipped", "lines", "promoted"),
+    "rows sifted by shapes": ("skipped", "lines", "otherShapes"),
     "metadata first": ("skipped", "lines", "otherMetadata"),
     "timestamps only": ("skipped", "units", "timesOnly"),
     "early end at the limit": ("skipped", "units", "limitReached"),
@@ -428,6 +429,6 @@ def _note_optimizations(world: World, stats: dict) -> None:
     for name, path in OPTIMIZATIONS.items():
         value = stats
         for key in path:
-            value = value[key]
+            value = value.get(key)
         if value:
             world.reach(f"optimization: {name}")

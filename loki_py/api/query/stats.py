@@ -75,7 +75,8 @@ _SKIPPED = {
     "lines": {
         "withoutText": ("rows_without", "In these row groups, of matching streams."),
         "summedUp": ("rows_summed", "Not read: the rollups of packs counted them."),
-        "promoted": ("rows_promoted", "Promoted fields were read in their place."),
+        "promoted": ("rows_promoted", "Their shapes were evaluated in their place."),
+        "otherShapes": ("rows_sifted", "Their shapes cannot match. Absent if 0."),
         "otherMetadata": ("rows_filtered", "Not read: their metadata does not match."),
     },
 }
@@ -150,13 +151,16 @@ def _plan_of(plan: LeafPlan) -> dict[str, Any]:
 
 
 def _skipped_of(skipped: Skipped, read: ReadStats) -> dict[str, dict[str, int]]:
-    return {
+    counts = {
         kind: {
             key: getattr(skipped if kind == "chunks" else read, name)
             for key, (name, _) in keys.items()
         }
         for kind, keys in _SKIPPED.items()
     }
+    if not read.rows_sifted:
+        del counts["lines"]["otherShapes"]
+    return counts
 
 
 def _summary_of(cost: QueryCost) -> dict[str, int | float]:

@@ -53,6 +53,7 @@ struct extraction {
     u32 stops_early; /* stop parsing a line once all given names were found */
     u32 last_wins;   /* if a name repeats in a line, keep its last value, not its first */
     u32 is_strict, keeps_empty;
+    u32 has_marks; /* the lines are shapes, see shapes.h */
 
     u32 names_max, name_bytes_max, hash_seed; /* `names_max` is a power of two */
     u32 buffer;                               /* the buffer index of `value_text` in views */
@@ -69,7 +70,7 @@ struct extraction {
     struct totals *totals;
 };
 
-enum { NONE = -1u, REPLACEMENT_START = 0xEF };
+enum { NONE = -1u, REPLACEMENT_START = 0xEF, MARK = 0xF4 };
 
 /* The state of the current kernel call; static, so that no register is needed to point to it. */
 static struct extraction job;
@@ -301,6 +302,29 @@ static inline bool is_row_complete(void) {
 static inline void discard_row(void) {
     for (; total.cells > first_cell; total.cells--)
         job.name[job.cell_name[total.cells - 1]].cell = NONE;
+}
+
+/* ---- Outlines (shaping/outlines.py). Each line's outline is its cell of the first name. */
+
+static inline enum error add_outline(const u8 *end) {
+    add_cell(0, end);
+    return OK;
+}
+
+static inline enum error keep_whole(struct span line) {
+    add_cell(0, copy_value(line));
+    return NO_MATCH;
+}
+
+static inline bool is_no_object(struct span line) {
+    return size_of(line) && *line.at > ' ' && *line.at != '{';
+}
+
+/* Begin the outline of a line that is no object. `| logfmt` finds nothing in this byte, and
+ * `| json` what it finds in the line: expressions accept a line that begins like other JSON. */
+static inline u8 *begin_outline(struct span line) {
+    *value_start() = *line.at == '[' || *line.at == '"' ? '"' : '=';
+    return value_start() + 1;
 }
 
 /* Run a parser on each line. */

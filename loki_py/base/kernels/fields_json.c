@@ -106,7 +106,8 @@ read_value(struct span *rest, value *found) {
         rest->at = token_end(at, rest->end);
         *found = (value){at, rest->at};
         bool is_known = is_digit(*at) || *at == '-' || is_word(*found, "true", 4)
-            || is_word(*found, "false", 5) || is_word(*found, "null", 4);
+            || is_word(*found, "false", 5) || is_word(*found, "null", 4)
+            || (*at == MARK && job.has_marks);
         return is_known ? OK : UNKNOWN_VALUE;
     }
     *found = (value){at, rest->at = end};
@@ -160,6 +161,7 @@ read_key(struct span *rest, u8 *scratch, struct key *key) {
 
 struct member {
     u8 *path_end; /* the end of the parent object's path in `job.path` */
+    const u8 *at; /* the opening quote of the key */
     struct key key;
     value value;
 };
@@ -180,7 +182,7 @@ for_each_member(struct span rest, u8 *path_end, u32 depth,
     if (!has_more(&rest))
         return MALFORMED;
     while (*rest.at != '}') {
-        struct member member = {.path_end = path_end};
+        struct member member = {.path_end = path_end, .at = rest.at};
         enum error error = read_key(&rest, key_scratch(path_end), &member.key);
         if (!error)
             error = accept(&rest, ':') ? read_value(&rest, &member.value) : MALFORMED;
@@ -236,6 +238,68 @@ static enum error flatten_line(struct span line) { return flatten(line, job.path
 
 KERNEL(json_fields, struct extraction)(struct extraction *given) {
     for_each_line(given, flatten_line);
+}
+
+/* ---- Outlines: a valid object with only the members that lead to the names in `job.steps`. */
+
+enum { OUTLINED_NAME_BYTES_MAX = 256 }; /* each member costs as much as its whole name */
+
+static u8 *outline_end;
+
+static enum error outline(struct span object, u8 *path_end, u32 depth);
+
+/* Whether a value has a quote or a brace that changes where its object seems to end. */
+static bool is_unbalanced(value found) {
+    if (*found.at == '"' || *found.at == '{')
+        return false;
+    if (*found.at != '[')
+        return find_either(found.at, found.end, '"', '{') < found.end;
+    int level = 0;
+    for (const u8 *at = found.at; at < found.end && level >= 0; at++) {
+        level += (*at == '{') - (*at == '}');
+        if (*at == '"')
+            at = closing_quote(at + 1, found.end);
+    }
+    return level;
+}
+
+static enum error outline_member(const struct member *member, u32 depth) {
+    u8 *path_end = append_key(member->path_end, name_part(member)), *start = outline_end;
+    u32 size = path_end - job.path;
+    if (size > OUTLINED_NAME_BYTES_MAX || is_unbalanced(member->value))
+        return MALFORMED;
+    bool is_kept = is_worth_reading(path_end), is_whole = *slot_of(job.path, size) != NONE;
+    if (start[-1] != '{')
+        *outline_end++ = ',';
+    u8 *value = outline_end = copy(outline_end, member->at, member->value.at - member->at);
+    enum error error = OK;
+    if (*member->value.at == '{')
+        error = depth < DEPTH_MAX ? outline(member->value, path_end, depth + 1) : MALFORMED;
+    if (!is_kept)
+        outline_end = start;
+    else if (is_whole || *member->value.at != '{')
+        outline_end = copy(value, member->value.at, size_of(member->value));
+    return error;
+}
+
+static enum error outline(struct span object, u8 *path_end, u32 depth) {
+    *outline_end++ = '{';
+    enum error error = for_each_member(object, path_end, depth, outline_member);
+    *outline_end++ = '}';
+    return error;
+}
+
+static enum error outline_line(struct span line) {
+    outline_end = value_start();
+    if (is_no_object(line))
+        outline_end = begin_outline(line);
+    else if (!size_of(line) || *line.at != '{' || outline(line, job.path, 0))
+        return keep_whole(line);
+    return add_outline(outline_end);
+}
+
+KERNEL(json_outlines, struct extraction)(struct extraction *given) {
+    for_each_line(given, outline_line);
 }
 
 /* ---- `| unpack`: extract the string members of an object whose `_entry` is the original line. */

@@ -79,6 +79,8 @@ static inline enum error read_pair(struct span *rest, struct pair *pair) {
     if (!is_plain) {
         if (find_replacement(pair->key.at, pair->key.end) != pair->key.end)
             return BAD_KEY;
+        if (job.has_marks && find_either(pair->key.at, key_end, MARK, MARK) < key_end)
+            pair->key.end = pair->key.at; /* a key with a variable names no label */
         pair->key = narrowed(key_scratch(job.path), pair->key);
     }
     if (stop != '=' || ++rest->at == rest->end)
@@ -104,6 +106,8 @@ static inline void add_pair(const struct pair *pair) {
 
 static enum error read_line(struct span line) {
     struct span rest = line;
+    if (!job.is_strict && !job.keeps_empty && find_either(line.at, line.end, '=', '=') == line.end)
+        return OK;
     while (rest.at < rest.end) {
         if (*rest.at <= ' ') {
             rest.at++;
@@ -127,4 +131,37 @@ static enum error read_line(struct span line) {
 
 KERNEL(logfmt_fields, struct extraction)(struct extraction *given) {
     for_each_line(given, read_line);
+}
+
+/* ---- Outlines: one byte, and the valid pairs that have one of the given names. */
+
+static enum error outline_line(struct span line) {
+    enum { PAIRS_MAX = 64 };
+    struct span kept[PAIRS_MAX], rest = line;
+    u32 count = 0, size = 1;
+    while (rest.at < rest.end && count < PAIRS_MAX) {
+        const u8 *start = rest.at;
+        struct pair pair;
+        enum error error;
+        if (*start <= ' ') {
+            rest.at++;
+        } else if ((error = read_pair(&rest, &pair))) {
+            rest.at = error == BAD_QUOTED ? rest.at : word_end(rest.at, rest.end, true);
+        } else if (wanted_name(job.path, pair.key) != NONE) {
+            kept[count++] = (struct span){start, rest.at};
+            size += 1 + (rest.at - start);
+        }
+    }
+    if (!is_no_object(line) || count == PAIRS_MAX || size > size_of(line))
+        return keep_whole(line);
+    u8 *to = begin_outline(line);
+    for (u32 i = 0; i < count; i++) {
+        *to++ = ' ';
+        to = copy(to, kept[i].at, size_of(kept[i]));
+    }
+    return add_outline(to);
+}
+
+KERNEL(logfmt_outlines, struct extraction)(struct extraction *given) {
+    for_each_line(given, outline_line);
 }

@@ -10,8 +10,8 @@ from loki_py.chunks.pack.decoding import FetchedRows, column_names_of, decoded, 
 from loki_py.chunks.pack.footer import PackFooter
 from loki_py.chunks.pack.page_search import searched_pages
 from loki_py.chunks.pack.rollups import decoded_blocks
-from loki_py.chunks.pack.schema import UNPARSED
 from loki_py.chunks.pack.selection import PackSelection
+from loki_py.chunks.pack.shape_reader import shape_block_of
 from loki_py.errors import Undecodable
 from loki_py.model.batch import value_bytes_of
 from loki_py.scan.line_search import Terms
@@ -25,7 +25,7 @@ _SPACE: Terms = (b"\x01 ", 2, 0, False)
 
 
 def check_decoding(data: "pa.Buffer", *, footer_bytes: int) -> None:
-    """Decode the footer, the rows, the promoted fields and the rollups of a pack.
+    """Decode the footer, the rows, the shapes and the rollups of a pack.
 
     Args:
         footer_bytes: the size of the pack's tail that readers fetch, from the index.
@@ -39,6 +39,8 @@ def check_decoding(data: "pa.Buffer", *, footer_bytes: int) -> None:
         whole = PackSelection.whole(footer)
         for part in whole.split(PART_BYTES):
             _check_rows(FetchedRows(part, data))
+        for ref in footer.shapes:
+            shape_block_of(footer, data, ref).values_of(np.arange(0))
         counts = Counter[int]()
         for block, table in decoded_blocks(footer, data, footer.rollups):
             counts[block.interval_ns] += int(table.columns.entries.sum())
@@ -53,12 +55,8 @@ def check_decoding(data: "pa.Buffer", *, footer_bytes: int) -> None:
 
 def _check_rows(part: FetchedRows) -> None:
     """Decode with pyarrow, and compare with what the page search finds in the lines."""
-    selection, footer = part.selection, part.selection.footer
-    layouts = filter(None, (footer.promoted[n] for n in selection.row_groups.tolist()))
-    coded = sorted({name for each in layouts for name in each.columns.values()})
+    selection = part.selection
     texts = ["line", *selection.metadata_columns.values()]
-    texts += [UNPARSED] if UNPARSED in footer.parquet.column_names else []
-    decoded([part], coded, coded=coded)
     rows = decoded([part], {*column_names_of([selection], Columns()), *texts})
     if len(rows.batch(Columns())) != selection.rows_stored:
         raise Undecodable(

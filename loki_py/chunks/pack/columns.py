@@ -1,6 +1,6 @@
 """Convert batches to a pack's Parquet columns, and choose their encodings. Pure."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -53,17 +53,13 @@ class PackColumns:
         metadata: maps each metadata name that has its own column to the column's name.
     """
 
-    def __init__(
-        self, metadata_names: Sequence[str], *, has_rest: bool, has_fields: bool = False
-    ) -> None:
+    def __init__(self, metadata_names: Sequence[str], *, has_rest: bool) -> None:
         # Rollups need ROLLUP_NAMES as columns, even if they are in `metadata_rest`.
         if has_rest:
             metadata_names = [*dict.fromkeys((*metadata_names, *ROLLUP_NAMES))]
         self.metadata = metadata_columns_of(metadata_names)
         self._has_rest = has_rest or len(metadata_names) > len(self.metadata)
-        self._schema = pack_schema(
-            self.metadata, has_rest=self._has_rest, has_fields=has_fields
-        )
+        self._schema = pack_schema(self.metadata, has_rest=self._has_rest)
 
     def __len__(self) -> int:
         return len(self._schema)
@@ -99,10 +95,8 @@ class PackColumns:
             **PARQUET_OPTIONS,
         )
 
-    def table_of(
-        self, parts: Sequence[EntryBatch], fields: Mapping[str, "pa.Array"]
-    ) -> "pa.Table":
-        """Build a row group's table from normalized batches and promoted fields."""
+    def table_of(self, parts: Sequence[EntryBatch]) -> "pa.Table":
+        """Build a row group's table from normalized batches."""
         streams, counts = _runs_of(parts)
         run = np.repeat(np.arange(len(streams)), counts)
         fingerprints = np.array([labels.fingerprint for labels in streams], np.uint64)
@@ -114,7 +108,6 @@ class PackColumns:
             "nanos": nanos.astype(np.int32),
             SERVICE: _coded([dict(each.pairs).get(SERVICE) for each in streams], run),
             "labels": _label_maps(streams, counts),
-            **fields,
         }
         chunked = {
             "line": [part.line for part in parts],

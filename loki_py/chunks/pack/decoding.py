@@ -129,10 +129,8 @@ class Decoded:
             for each, (start, end) in zip(self.selections, spans, strict=True)
         ]
 
-    def column(self, name: str | None, kind: "pa.DataType" = _TEXT_TYPE) -> "pa.Array":
-        """Return the wanted rows of a column; all nulls if `name` is None."""
-        if name is None:
-            return pa.nulls(len(self.rows.stream), kind)
+    def column(self, name: str, kind: "pa.DataType" = _TEXT_TYPE) -> "pa.Array":
+        """Return the wanted rows of a column."""
         values = self.rows.of_column(_whole(self.table[name]))
         return values if values.type == kind else values.cast(kind)
 
@@ -174,34 +172,26 @@ def _decoded_rows_of(selection: PackSelection) -> Rows:
     return np.arange(selection.rows_stored) + np.repeat(skipped, sizes)
 
 
-def decoded_read(
-    selection: PackSelection, names: Collection[str], *, coded: Sequence[str] = ()
-) -> PackRead[Decoded]:
+def decoded_read(selection: PackSelection, names: Collection[str]) -> PackRead[Decoded]:
     """Return a `PackRead` for some columns of one pack; see `decoded`."""
     return PackRead(
         selection.footer.checksums.covering(_excerpt_of(selection, names).ranges()),
-        lambda fetched: decoded([FetchedRows(selection, fetched)], names, coded=coded),
+        lambda fetched: decoded([FetchedRows(selection, fetched)], names),
     )
 
 
-def decoded(
-    parts: Sequence[FetchedRows],
-    names: Collection[str],
-    *,
-    coded: Sequence[str] = (),
-) -> Decoded:
+def decoded(parts: Sequence[FetchedRows], names: Collection[str]) -> Decoded:
     """Verify and decode the named columns of one or more packs as one table.
 
     Args:
         parts: non-empty selections that all have the same `layout_of`.
-        coded: the columns that stay dictionary-encoded.
 
     Raises: CorruptData.
     """
     selections = [part.selection for part in parts]
     if not names:
         return Decoded.of(selections, pa.table({}))
-    return Decoded.of(selections, _table_of(*verified(parts, {*names}), coded))
+    return Decoded.of(selections, _table_of(*verified(parts, {*names})))
 
 
 def _excerpt_of(selection: PackSelection, names: Collection[str]) -> Excerpt:
@@ -219,16 +209,10 @@ def verified(
     return Excerpt.joined(excerpts), data
 
 
-def _table_of(
-    excerpt: Excerpt, data: Sequence["pa.Buffer"], coded: Sequence[str]
-) -> "pa.Table":
+def _table_of(excerpt: Excerpt, data: Sequence["pa.Buffer"]) -> "pa.Table":
     try:
         parquet = pq.ParquetFile(
-            excerpt.file_of(data),
-            pre_buffer=False,
-            read_dictionary=coded,
-            # With large strings, pyarrow would ignore `read_dictionary`.
-            binary_type=None if coded else pa.large_binary(),
+            excerpt.file_of(data), pre_buffer=False, binary_type=pa.large_binary()
         )
         return parquet.read(use_threads=False)
     except (pa.ArrowException, OSError) as error:

@@ -1,11 +1,11 @@
-"""The footer of a pack: the locations of its columns, Bloom filters and rollups.
+"""The footer of a pack: the locations of its columns and its other sections.
 
 This module hides the differences between format versions, as far as possible. Pure.
 """
 
 import json
-from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from functools import cached_property, reduce
 from operator import or_
 from typing import NamedTuple
@@ -19,11 +19,11 @@ from loki_py.base.encoding.parquet_check import KEY_TENANT, KEY_WRITER
 from loki_py.chunks.pack import format as pack_format
 from loki_py.chunks.pack.digests import PackDigests, decode_pack_digests
 from loki_py.chunks.pack.parquet_footer import ParquetFooter
-from loki_py.chunks.pack.schema import FIELD_COLUMNS, REST, UNPARSED
+from loki_py.chunks.pack.schema import REST
 from loki_py.chunks.tables import table_of_text
 from loki_py.errors import UnknownVersion
 from loki_py.model.chunk_refs import CHUNK_COLUMNS
-from loki_py.scan.line_fields import FieldPath, WantedFields
+from loki_py.shapes.encoding import VERSION as SHAPES_VERSION
 
 UNNAMED_WINDOW = 11
 """The Bloom filter window of packs whose footer does not specify one."""
@@ -64,46 +64,14 @@ class RollupBlock(NamedTuple):
     unpacked_bytes: int
 
 
-@dataclass(frozen=True, slots=True)
-class PromotedColumns:
-    """The promoted fields of a row group.
+class ShapeBlockRef(NamedTuple):
+    """The rows of a block of shapes, which are whole row groups, and its location."""
 
-    Attributes:
-        parser: the parser that extracted the fields: `json` or `logfmt`.
-        columns: maps each promoted field to its column's name.
-        others: the unpromoted fields that `parser` may find; None if unknown.
-        foreign: the fields that `logfmt` may find if `parser` is `json`, and vice
-            versa; None if unknown.
-        unparsed: the column with the lines that `parser` rejected, if there is one.
-        paths: maps paths to the promoted fields that expressions would find there.
-    """
-
-    parser: str
-    columns: Mapping[str, str]
-    others: frozenset[str] | None = None
-    foreign: frozenset[str] | None = None
-    unparsed: str | None = None
-    paths: Mapping[FieldPath, str] = field(default_factory=dict)
-
-    def serves(self, query: WantedFields, names: Collection[str]) -> bool:
-        """Return whether the query can read these columns instead of the lines.
-
-        Each field in `names` must either have a column or occur in no line.
-        """
-        if query.paths is not None:
-            is_known = all(query.paths[name] in self.paths for name in names)
-            return self.parser in query.parsers and bool(self.paths) and is_known
-        is_alone = self.foreign is not None and self.foreign.isdisjoint(names)
-        if self.parser not in query.parsers or (query.runs_both and not is_alone):
-            return False
-        return all(
-            name in self.columns or not (self.others is None or name in self.others)
-            for name in names
-        )
-
-    def column_of(self, query: WantedFields, name: str) -> str | None:
-        """Return the column of a name that is served; None if no line has it."""
-        return self.columns.get(self.paths[query.paths[name]] if query.paths else name)
+    row_first: int
+    rows: int
+    offset: int
+    length: int
+    unpacked_bytes: int
 
 
 class PackFooter:
@@ -118,7 +86,8 @@ class PackFooter:
         row_starts, row_ends, line_bytes, min_ns, max_ns: arrays indexed by row group.
         metadata_columns: maps metadata names to the names of their own columns.
         has_rest: whether there is a map column for the remaining metadata names.
-        promoted: for each row group, its promoted fields, or None.
+        shapes, shape_details: the blocks of shapes, and each row group's `Detail`.
+        knows_shapes: whether the writer has made shapes wherever they pay.
     """
 
     def __init__(self, summary: pack_format.PackTrailer, *, object_bytes: int) -> None:
@@ -146,6 +115,7 @@ class PackFooter:
         self.has_rest = REST in names
         used = json.loads(values.get(pack_format.KEY_METADATA_USED, "[]"))
         self._metadata_used = [int(bits, 16) for bits in used]
+        self._read_shapes(values)
         if self.version == pack_format.FORMAT_VERSION:
             self._read_layout(values)
         else:
@@ -172,28 +142,20 @@ class PackFooter:
         self.filters = FilterLayout(filters["start"], sizes, window)
         blocks = json.loads(values[pack_format.KEY_ROLLUPS])
         self.rollups = [RollupBlock(*block) for block in blocks]
-        fields = json.loads(values[pack_format.KEY_FIELDS])
-        layouts = [
-            PromotedColumns(
-                each["parser"],
-                dict(zip(each["fields"], FIELD_COLUMNS, strict=False)),
-                _set_of(each["others"]),
-                _set_of(each.get("foreign")),
-                UNPARSED,
-                {tuple(path): name for name, path in each.get("paths", {}).items()},
-            )
-            for each in fields["layouts"]
-        ]
-        self.promoted: Sequence[PromotedColumns | None] = [
-            None if number is None else layouts[number]
-            for number in fields["row_groups"]
-        ]
+
+    def _read_shapes(self, values: Mapping[str, str]) -> None:
+        """Shapes of another version are ignored, since the lines can replace them."""
+        shapes = json.loads(values.get(pack_format.KEY_SHAPES, "{}"))
+        self.knows_shapes: bool = shapes.get("version") == SHAPES_VERSION
+        known = shapes if self.knows_shapes else {}
+        self.shapes = [ShapeBlockRef(*block) for block in known.get("blocks", ())]
+        self.shape_details = np.array(known.get("details", ()), np.uint8)
 
     def _read_old_layout(self, values: Mapping[str, str]) -> None:
         """Read the properties of versions 1 and 2, each of which may be missing."""
-        filters, rollups, fields = (
+        filters, rollups = (
             json.loads(values.get(f"loki_py.{key}") or "{}")
-            for key in ("text_filters", "tallies", "fields")
+            for key in ("text_filters", "tallies")
         )
         self.is_merged = not filters.get("in_grid")
         self.filters = FilterLayout(
@@ -206,9 +168,6 @@ class PackFooter:
         if rollups.get("bytes"):
             place = rollups["start"], rollups["bytes"], rollups["unpacked"]
             self.rollups = [RollupBlock(0, 0, self.rows, *place)]
-        parsers = fields.get("shapes", [""] * len(self.row_groups))
-        layouts = {p: PromotedColumns(p, fields["columns"]) for p in {*parsers} if p}
-        self.promoted = [layouts.get(parser) for parser in parsers]
 
     @property
     def memory_bytes(self) -> int:
@@ -246,10 +205,6 @@ class PackFooter:
 
     def may_have_metadata(self, name: str) -> bool:
         return self.has_rest or name in self.metadata_columns
-
-
-def _set_of(names: Iterable[str] | None) -> frozenset[str] | None:
-    return None if names is None else frozenset(names)
 
 
 def _version_of(values: Mapping[str, str]) -> int:

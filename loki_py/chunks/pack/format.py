@@ -2,14 +2,14 @@
 
 Format (docs/formats/pack.md, version 3), numbers little-endian:
 
-    pack      := "PAR1" row_group* partition* rollups* footer footer_bytes:u32 "PAR1"
+    pack      := "PAR1" row_group* partition* rollups* shapes* footer size:u32 "PAR1"
     footer    := Parquet's FileMetaData, whose last field (32767, binary) is `extension`
     extension := zstd(summary) packed_bytes:u32 summary_bytes:u32 crc:u32 magic:u8[8]
     summary   := properties_bytes:u32 ranges:u32 properties length:u32* crc:u32* copy
 
 The summary lists checksummed byte ranges, which cover the file from byte 0 to
-`extension` without gaps. Row groups, Bloom filter partitions and blocks of rollups
-begin and end at range boundaries. So do column chunks, except in some packs with
+`extension` without gaps. Row groups, Bloom filter partitions and blocks of rollups or
+shapes begin and end at range boundaries. So do column chunks, except in some packs with
 version 2 data pages.
 
 Parquet's own page checksums (written too, for other readers) cover neither page headers
@@ -47,6 +47,7 @@ KEY_ROW_GROUPS = "loki_py.row_groups"
 KEY_METADATA = "loki_py.metadata"
 KEY_FILTERS = "loki_py.bloom_filters"
 KEY_ROLLUPS = "loki_py.rollups"
+KEY_SHAPES = "loki_py.shapes"
 KEY_FIELDS = "loki_py.promoted_fields"
 KEY_DIGESTS = "loki_py.digests"
 KEY_METADATA_USED = "loki_py.metadata_used"

@@ -17,10 +17,9 @@ from loki_py.chunks.pack.decoding import (
     verified,
 )
 from loki_py.chunks.pack.page_search import searched_pages
-from loki_py.chunks.pack.reader import FieldColumns, field_columns_of, row_read
+from loki_py.chunks.pack.reader import row_read
 from loki_py.chunks.pack.selection import PackSelection
 from loki_py.model.batch import EntryBatch
-from loki_py.scan.line_fields import WantedFields
 from loki_py.scan.line_search import EVERY_LINE, SEARCHED_ROWS_MIN, Needle
 from loki_py.scan.spec import TIMES_ONLY, Columns
 
@@ -41,12 +40,7 @@ class Scanned(NamedTuple):
         return cls(batch, len(batch), line_bytes)
 
 
-def scanned(
-    parts: Sequence[FetchedRows],
-    columns: Columns,
-    *,
-    fields: WantedFields | None = None,
-) -> Iterator[Scanned]:
+def scanned(parts: Sequence[FetchedRows], columns: Columns) -> Iterator[Scanned]:
     """Decode each part as `row_read` does, minus rows that the search rules out.
 
     Adjacent parts with the same column layout are decoded and searched together.
@@ -54,11 +48,8 @@ def scanned(
     Raises: CorruptData.
     """
 
-    def layout(part: FetchedRows) -> tuple[Hashable, FieldColumns | None] | None:
-        promoted = {*field_columns_of(part.selection, fields)}
-        if not part.selection or len(promoted) > 1:
-            return None
-        return layout_of(part.selection, columns), next(iter(promoted), None)
+    def layout(part: FetchedRows) -> Hashable:
+        return layout_of(part.selection, columns) if part.selection else None
 
     if columns.limit:
         parts = [_leading(part, columns) for part in parts]
@@ -67,12 +58,7 @@ def scanned(
         selections = [part.selection for part in alike]
         if shared is None:
             for selection, fetched in alike:
-                read = row_read(selection, columns, fields=fields)
-                yield Scanned.of(read.decode(fetched))
-        elif promoted := shared[1]:
-            names = promoted.names(selections, columns)
-            rows = decoded(alike, names, coded=promoted.coded)
-            yield from _by_part(promoted.batch(rows, columns), rows)
+                yield Scanned.of(row_read(selection, columns).decode(fetched))
         elif found := _searched(alike, columns):
             yield from found
         else:

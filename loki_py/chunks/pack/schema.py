@@ -18,12 +18,6 @@ SERVICE = "service_name"
 REST = "metadata"
 """The map column for the metadata names that have no column of their own."""
 
-FIELD_COLUMNS = tuple(f"_loki_field_{number}" for number in range(8))
-"""The columns for promoted fields; the footer maps them to fields per row group."""
-
-UNPARSED = "_loki_unparsed"
-"""The column with a copy of each line that the field parser rejected."""
-
 TIMESTAMP_TYPE = pa.timestamp("us", tz="UTC")
 NANOS_PER_TICK = 1_000
 """Nanoseconds per unit (µs) of the `timestamp` column; `nanos` has the remainder."""
@@ -31,7 +25,9 @@ NANOS_PER_TICK = 1_000
 METADATA_IDS = range(1_000, 2_000_000_000)
 """Field ids of metadata columns; lower ones belong to the fixed columns."""
 
-_UNPARSED_ID = 100
+_RETIRED = ("_loki_unparsed", *(f"_loki_field_{number}" for number in range(8)))
+"""Private columns in merged packs of earlier releases, with field ids 100 to 108."""
+
 _FIXED = ("stream", "timestamp", "nanos", SERVICE, "labels", "line", REST)
 
 
@@ -47,7 +43,7 @@ def metadata_columns_of(names: Iterable[str]) -> dict[str, str]:
     unique. Names are compared ignoring case, as some query engines do. A name whose
     field id is already taken gets no column.
     """
-    taken = {"", *_FIXED, *FIELD_COLUMNS, UNPARSED}
+    taken = {"", *_FIXED, *_RETIRED}
     ids = set()
     columns: dict[str, str] = {}
     for name in sorted(names, key=lambda name: name not in ROLLUP_NAMES):
@@ -63,9 +59,7 @@ def metadata_columns_of(names: Iterable[str]) -> dict[str, str]:
     return columns
 
 
-def pack_schema(
-    metadata: Mapping[str, str], *, has_rest: bool, has_fields: bool
-) -> "pa.Schema":
+def pack_schema(metadata: Mapping[str, str], *, has_rest: bool) -> "pa.Schema":
     """Return the schema that a pack is written with.
 
     Labels are dictionary-encoded already, which saves hashing them for each row.
@@ -85,9 +79,6 @@ def pack_schema(
     ]
     if has_rest:
         columns.append(_column(REST, _map_of(text, 10), 9))
-    if has_fields:
-        numbered = enumerate((UNPARSED, *FIELD_COLUMNS), _UNPARSED_ID)
-        columns += [_column(name, text, field_id) for field_id, name in numbered]
     return pa.schema(columns)
 
 

@@ -100,6 +100,17 @@ class PackSelection:
         numbers = [chunks[name].to_numpy() for name in names]
         return cls.of(footer, streams, np.arange(len(chunks), dtype=np.uint32), numbers)
 
+    @classmethod
+    def joined(cls, parts: "Sequence[PackSelection]") -> "PackSelection":
+        """Return the rows of one or more disjoint parts of the same selection."""
+        first, *others = [*filter(None, parts)] or parts[:1]
+        if not others:
+            return first
+        names = "stream", "row_group", "row_first", "rows", "from_ns", "through_ns"
+        runs = (np.concatenate([getattr(p, name) for p in parts]) for name in names)
+        whole = cls(first.footer, first.streams, first.start_ns, first.end_ns, *runs)
+        return whole.take(whole.row_first.argsort(kind="stable"))
+
     def __bool__(self) -> bool:
         return bool(len(self.rows))
 
@@ -167,6 +178,15 @@ class PackSelection:
         meets = (self.through_ns >= start_ns) & (self.from_ns < end_ns)
         some = self.take(meets & (start_ns < end_ns))
         return replace(some, start_ns=start_ns, end_ns=end_ns)
+
+    def widened(self, *, min_ns: int, max_ns: int) -> "PackSelection":
+        """Return the same rows, with bounds that include these times."""
+        from_ns = self.from_ns.copy()
+        through_ns = self.through_ns.copy()
+        if self:
+            np.minimum.at(from_ns, from_ns.argmin(), min_ns)
+            np.maximum.at(through_ns, through_ns.argmax(), max_ns)
+        return replace(self, from_ns=from_ns, through_ns=through_ns)
 
     def within(self, starts: Rows, ends: Rows) -> "PackSelection":
         """Return the rows within some row intervals (ascending and disjoint)."""

@@ -1,8 +1,8 @@
 """Write a pack: sorted batches in, one Parquet object out.
 
-Pure except for the sink that is passed in. Memory is bounded by one appended batch, one
-row group, the chunk table, and the Bloom filters and rollups, which are about a tenth
-of the output.
+Pure except for the sink that is passed in. Memory is bounded by one appended batch, the
+lines that wait for their shapes, the chunk table, and the Bloom filters, rollups and
+shapes, which are about a fifth of the output.
 """
 
 import hashlib
@@ -26,16 +26,17 @@ from loki_py.chunks.pack.digests import (
     encode_pack_digests,
     pack_digests_of,
 )
+from loki_py.chunks.pack.footer import RollupBlock, ShapeBlockRef
 from loki_py.chunks.pack.order import ROW_GROUP_BYTES, RowGroupCutter
-from loki_py.chunks.pack.promoted_fields import FieldPromoter
 from loki_py.chunks.pack.rollup_writer import RollupWriter
 from loki_py.chunks.pack.schema import SERVICE
+from loki_py.chunks.pack.shape_writer import Shaper, ShapeWriter
 from loki_py.chunks.tables import text_of_table
 from loki_py.model.batch import EntryBatch, Rows
 from loki_py.model.chunk_refs import CHUNK_COLUMNS
 from loki_py.model.labels import LabelSet
 from loki_py.model.runs import run_starts
-from loki_py.scan.line_fields import LineParser
+from loki_py.shapes.encoding import VERSION as SHAPES_VERSION
 
 METADATA_WEIGHT_RATIO = 4
 """When sizing row groups, this many bytes of metadata count as one byte of lines.
@@ -86,7 +87,7 @@ class PackWriter:
         has_rest: whether any batch has `metadata_rest`.
         is_merged: whether the compactor writes the pack.
         has_digests: whether to store range digests, by which replicas are compared.
-        parser: finds fields to promote; None to promote nothing.
+        shaper: makes the shapes of lines; None for a pack without shapes.
         row_group_bytes: the target size of a row group; smaller in tests.
     """
 
@@ -100,14 +101,12 @@ class PackWriter:
         has_rest: bool = False,
         is_merged: bool = False,
         has_digests: bool = True,
-        parser: LineParser | None = None,
+        shaper: Shaper | None = None,
         row_group_bytes: int = ROW_GROUP_BYTES,
     ) -> None:
         assert row_group_bytes > 0
         self._tenant, self._writer, self._is_merged = tenant, writer, is_merged
-        self._columns = PackColumns(
-            metadata_names, has_rest=has_rest, has_fields=parser is not None
-        )
+        self._columns = PackColumns(metadata_names, has_rest=has_rest)
         self._sink = _CheckedSink(sink)
         self._parquet = self._columns.parquet_writer(self._sink)
         self._sink.drain()
@@ -120,7 +119,7 @@ class PackWriter:
         self._digests: list[PackDigests] | None = [] if has_digests else None
         self._chunks = _ChunkList()
         self._rollups = RollupWriter()
-        self._promoter = FieldPromoter(parser)
+        self._shapes = ShapeWriter(shaper, is_merged=is_merged) if shaper else None
 
     @property
     def column_chunks_count(self) -> int:
@@ -169,7 +168,11 @@ class PackWriter:
         properties = {
             pack_format.KEY_FILTERS: self._write_filters(),
             pack_format.KEY_ROLLUPS: self._write_rollups(),
-            pack_format.KEY_FIELDS: self._promoter.encode(),
+            pack_format.KEY_SHAPES: self._write_shapes(),
+            # Releases up to 0.4.0 need this to open a pack.
+            pack_format.KEY_FIELDS: json.dumps(
+                {"layouts": [], "row_groups": [None] * len(groups)}
+            ),
             pack_format.KEY_METADATA_USED: json.dumps(self._metadata_used),
             pack_format.KEY_MERGED: json.dumps(self._is_merged),
             pack_format.KEY_CHUNKS: text_of_table(chunks),
@@ -204,11 +207,14 @@ class PackWriter:
     def _write_row_group(self) -> None:
         checkpoint()
         parts, self._open = self._open, []
-        table = self._columns.table_of(parts, self._promoter.columns_of(parts))
+        table = self._columns.table_of(parts)
+        start = self._sink.written
         checkpoint()
         self._parquet.write_table(table, row_group_size=len(table))
         self._sink.drain()
         checkpoint()
+        if self._shapes:
+            self._shapes.append(parts, stored_bytes=self._sink.written - start)
         self._filters.append(filter_of(parts))
         columns = enumerate(self._columns.metadata.values())
         used = (1 << at for at, name in columns if table[name].null_count < len(table))
@@ -231,11 +237,26 @@ class PackWriter:
 
     def _write_rollups(self) -> str:
         """Write the rollups; return their location as JSON for the footer."""
-        blocks = []
-        for block, data in self._rollups.close():
-            blocks.append(block._replace(offset=self._sink.written))
+        return json.dumps(self._write_blocks(self._rollups.close()))
+
+    def _write_shapes(self) -> str:
+        """Write the shapes; return their location as JSON for the footer."""
+        if self._shapes is None:
+            return "{}"
+        blocks = self._write_blocks(self._shapes.close())
+        details = self._shapes.details
+        return json.dumps(
+            {"version": SHAPES_VERSION, "blocks": blocks, "details": details}
+        )
+
+    def _write_blocks(
+        self, blocks: Iterable[tuple[RollupBlock | ShapeBlockRef, bytes]]
+    ) -> list[RollupBlock | ShapeBlockRef]:
+        placed = []
+        for block, data in blocks:
+            placed.append(block._replace(offset=self._sink.written))
             self._sink.write_ranges([data])
-        return json.dumps(blocks)
+        return placed
 
 
 class _ChunkList:

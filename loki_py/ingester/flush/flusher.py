@@ -43,6 +43,7 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.object_keys import index_key, pack_key
 from loki_py.model.tombstones import NO_TOMBSTONES, Tombstones
 from loki_py.scan.spec import TIMES_ONLY, Columns, ReadStats
+from loki_py.shaping.shaper import masked_lines_of
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.confirmed import put_confirmed
 
@@ -244,6 +245,7 @@ class _BlockMerge:
             writer=instance_id,
             metadata_names=self._names,
             has_rest=self._has_rest,
+            shaper=masked_lines_of,
         )
         written_bytes = 0
         while self.ahead is not None and written_bytes < bytes_max:

@@ -28,18 +28,25 @@ def codes_of(values: pl.Series) -> Codes:
     return encoded.indices.to_numpy().astype(np.int64), len(encoded.dictionary)
 
 
-def combined(codes: Iterable[Codes], rows: int) -> tuple[Indices, Indices]:
-    """Group rows that have the same code in every column.
-
-    Return one representative row for each group, and the group number of each row.
-    """
+def keys_of(codes: Iterable[Codes], rows: int) -> Codes:
+    """Return one code for each row's codes in all columns; most may be unused."""
     key, size = np.zeros(rows, np.int64), 1
     for code, count in codes:
         if size * count >= _KEY_MAX:
             distinct, key = np.unique(key, return_inverse=True)
             size = len(distinct)
         if count > 1:
-            key, size = (key * count + code if size > 1 else code), size * count
+            key = key * count + code if size > 1 else code.astype(np.int64, copy=False)
+            size *= count
+    return key, size
+
+
+def combined(codes: Iterable[Codes], rows: int) -> tuple[Indices, Indices]:
+    """Group rows that have the same code in every column.
+
+    Return one representative row for each group, and the group number of each row.
+    """
+    key, size = keys_of(codes, rows)
     if size > 4 * rows + 1024:
         _, first, index = np.unique(key, return_index=True, return_inverse=True)
         return first, index

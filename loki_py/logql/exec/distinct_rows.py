@@ -1,14 +1,14 @@
 """Group rows by their labels, so that label-only stages run once per group."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from loki_py.logql.exec.codes import Codes, combined
-from loki_py.model.batch import EntryBatch, Rows
+from loki_py.logql.exec.codes import Codes, combined, keys_of
+from loki_py.model.batch import EntryBatch, Rows, array_of, numbers_of
 from loki_py.model.labels import LabelSet
 from loki_py.model.rollups import Rollups
 
@@ -28,29 +28,28 @@ class DistinctRows:
     def of(
         cls, batch: EntryBatch, *, apart: npt.NDArray[np.bool_] | None = None
     ) -> "DistinctRows":
-        """Group the rows of a batch by stream, metadata and promoted fields.
+        """Group the rows of a batch by stream, metadata and fields.
 
-        The batch has promoted fields instead of lines.
+        The batch has fields instead of lines.
 
         Args:
             apart: marks rows that must not share a group with unmarked rows.
         """
         assert batch.fields is not None
         rows = np.arange(len(batch))
+        if batch.metadata_rest is not None:
+            return cls(batch, rows)
         codes = [(batch.stream.astype(np.int64), len(batch.streams))]
         codes += map(_codes_of, (*batch.fields.values(), *batch.metadata.values()))
         if apart is not None:
             codes.append((apart.astype(np.int64), 2))
-        if batch.metadata_rest is not None:
-            codes = [(rows, len(rows))]
-        first, group = combined(codes, len(batch))
-        np.minimum.at(first, group, rows)
-        # Order the groups by their first row, so that a pipeline reports the same first
-        # error as it would for the ungrouped rows.
-        order = first.argsort()
-        some, group = batch.take(first[order]), order.argsort()[group]
-        plain = {n: c.cast(pa.large_string()) for n, c in (some.fields or {}).items()}
-        return cls(replace(some, fields=plain), group)
+        # Groups are in the order of their first rows, so that a pipeline reports the
+        # same first error as it would for the ungrouped rows.
+        keys = array_of(pa.int64(), keys_of(codes, len(batch))[0]).dictionary_encode()
+        group = numbers_of(keys.indices, np.int32).astype(np.int64)
+        first = np.empty(len(keys.dictionary), np.int64)
+        first[group[::-1]] = rows[::-1]
+        return cls(batch.take(first), group)
 
     @classmethod
     def of_rollups(
@@ -86,6 +85,9 @@ class DistinctRows:
 
 
 def _codes_of(column: "pa.Array") -> Codes:
-    coded = column.dictionary_encode()
-    count = len(coded.dictionary)
-    return coded.indices.fill_null(count).to_numpy().astype(np.int64), count + 1
+    if column.type == pa.uint8():
+        numbers = numbers_of(column, np.uint8)
+        return numbers, int(numbers.max()) + 1
+    if not isinstance(column, pa.DictionaryArray):
+        column = column.dictionary_encode(null_encoding="encode")
+    return numbers_of(column.indices, np.int32), len(column.dictionary)

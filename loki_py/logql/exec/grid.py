@@ -13,6 +13,8 @@ from typing import TypeAlias
 import numpy as np
 import numpy.typing as npt
 
+from loki_py.base.time_units import NS_PER_S
+
 Ints: TypeAlias = npt.NDArray[np.int64]
 Fields: TypeAlias = tuple[npt.NDArray[np.float64], ...]
 
@@ -82,6 +84,12 @@ class Windows:
     def has_gaps(self) -> bool:
         """Whether some timestamps fall between the windows."""
         return self._whole == 0
+
+    @property
+    def has_whole_seconds(self) -> bool:
+        """Whether every window begins and ends at a whole second."""
+        times_ns = self.grid.start_ns - self.offset_ns, self._step_ns, self.range_ns
+        return not any(each % NS_PER_S for each in times_ns)
 
     @property
     def are_disjoint(self) -> bool:

@@ -30,6 +30,7 @@ from loki_py.logql.exec.series import (
 )
 from loki_py.logql.exec.stream_table import StreamTable, StreamTables
 from loki_py.logql.prefilter import prefilter_of
+from loki_py.logql.shapes.query import CompiledShapes
 from loki_py.logql.stages.pipeline import Pipeline, hints_of, split_line_filters
 from loki_py.logql.stages.registry import effects_of
 from loki_py.logql.stages.stage import Wants
@@ -84,6 +85,7 @@ class CompiledLog(NamedTuple):
     filtering: Pipeline
     whole: Pipeline
     prefilter: Prefilter
+    shapes: CompiledShapes
 
 
 def compiled_log(query: ast.LogQuery) -> CompiledLog:
@@ -92,7 +94,9 @@ def compiled_log(query: ast.LogQuery) -> CompiledLog:
     # If no stages remain, the pipeline needs no lines: the result then takes them
     # directly from the batches.
     whole = Pipeline(stages, Wants(labels=None, line=bool(stages), hints=hints))
-    return CompiledLog(filtering(query.stages), whole, prefilter_of(query.stages))
+    prefilter = prefilter_of(query.stages)
+    shapes = CompiledShapes(query.stages, hints)
+    return CompiledLog(filtering(query.stages), whole, prefilter, shapes)
 
 
 class LogEvaluator:

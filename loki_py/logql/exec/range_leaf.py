@@ -43,7 +43,6 @@ from loki_py.logql.exec.table import SlicedTable, StepTable, check_series
 from loki_py.logql.exec.time_counts import counted
 from loki_py.logql.stages.conversions import Converted
 from loki_py.logql.stages.pipeline import Pipeline
-from loki_py.logql.stages.promoted import QueryFields, split_by_fields
 from loki_py.logql.stages.registry import effects_of
 from loki_py.logql.template.bounds import OutputBudget
 from loki_py.model.batch import EntryBatch, Rows
@@ -63,7 +62,7 @@ _ORDERED = frozenset(
 )
 """Functions that depend on the order of rows with equal timestamps.
 
-That order would change if some samples came from promoted fields and others from lines.
+That order would change if some samples came from shapes and others from lines.
 """
 
 _SERIES_MAX = 1_000_000
@@ -136,7 +135,7 @@ class _Samples(NamedTuple):
         rows, matched: the row of each sample, and the rows that survived the pipeline.
         budgeted_bytes: the bytes to charge to the budget for template output: the size
             of the label sets if a template set a label, else 0.
-        failure, failed_row: the error of the first sample that has one, and its row.
+        failure: the error of the first sample that has one.
     """
 
     labels: Sequence[Labels]
@@ -146,7 +145,6 @@ class _Samples(NamedTuple):
     matched: Rows
     budgeted_bytes: int
     failure: QueryInvalid | None
-    failed_row: int
 
 
 class _LabelSets:
@@ -226,7 +224,6 @@ class RangeEvaluator:
             enforcing `series_max`.
 
     Attributes:
-        fields: the promoted fields that can replace lines; None if lines are needed.
         rollup_metadata: see `model.rollups.RollupQuery`.
     """
 
@@ -254,10 +251,7 @@ class RangeEvaluator:
         self._aggregation = aggregation
         self._grouping = grouping = aggregation.grouping
         self._tables = StreamTables()
-        self.fields = None
-        promoted, self.is_ordered = pipeline.promoted, aggregation.function in _ORDERED
-        if promoted is not None and not (promoted.runs_both and self.is_ordered):
-            self.fields = QueryFields(promoted, self._tables)
+        self.is_ordered = aggregation.function in _ORDERED
         self._label_sets = _LabelSets()
         self._label_bytes = 0
         by_labels = grouping is not None and not grouping.without
@@ -300,17 +294,12 @@ class RangeEvaluator:
         budget = OutputBudget(len(batch))
         for at in range(0, len(batch), size):
             some = batch.slice(at, min(at + size, len(batch)))
-            failed = {}
-            for rows, alike in split_by_fields(some):
-                for start, samples in in_portions(alike, self._samples_of):
-                    budget.add(samples.budgeted_bytes)
-                    own_ends = rows.searchsorted(ends - at) - start
-                    for part, partial in self._partials_of(samples, own_ends):
-                        by_part[part].append(partial)
-                        if partial.failure is not None:
-                            failed[rows[start + samples.failed_row]] = partial
-            if failed:
-                return [(failed[min(failed)],)] * len(ends)
+            for start, samples in in_portions(some, self._samples_of):
+                budget.add(samples.budgeted_bytes)
+                for part, partial in self._partials_of(samples, ends - at - start):
+                    if partial.failure is not None:
+                        return [(partial,)] * len(ends)
+                    by_part[part].append(partial)
         return [*map(tuple, by_part)]
 
     def _partials_of(
@@ -379,11 +368,7 @@ class RangeEvaluator:
             inside = self._windows.bucket_of(frame.timestamp_ns) >= 0
             frame.filter(inside)
             values = values[inside]
-        failure, failed_row = pipeline_failure(frame), 0
-        if failure is not None:
-            failed_row = int(frame.row[_failed_in(frame).argmax()])
-            if distinct is not None:
-                failed_row = int((distinct.group == failed_row).argmax())
+        failure = pipeline_failure(frame)
         aggregation, unwrap = self._aggregation, self._aggregation.range.unwrap
         unwrapped = None if unwrap is None else unwrap.label
         names = series_names(frame, self._grouping, unwrapped=unwrapped)
@@ -402,7 +387,7 @@ class RangeEvaluator:
             fields, ranks = tuple(each[at] for each in fields), ranks[at]
             block = SampleBlock(series[at], batch.timestamp_ns[rows], fields)
         size = _key_bytes(labels) if frame.made.keys() - {LINE} else 0
-        return _Samples(labels, block, ranks, rows, matched, size, failure, failed_row)
+        return _Samples(labels, block, ranks, rows, matched, size, failure)
 
     def add(self, partial: Sequence[RangePartial]) -> None:
         """Add a batch's partial results; must be called from one thread, in scan order.

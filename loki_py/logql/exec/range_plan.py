@@ -19,6 +19,7 @@ from loki_py.logql.exec.range_leaf import (
     value_hashes,
 )
 from loki_py.logql.prefilter import prefilter_of
+from loki_py.logql.shapes.query import CompiledShapes, LeafShapes
 from loki_py.logql.stages.pipeline import Pipeline, hints_of
 from loki_py.logql.stages.stage import Wants, common
 from loki_py.logql.stages.unwrap import unwrapped
@@ -177,6 +178,7 @@ class CompiledRange(NamedTuple):
     pipeline: Pipeline
     samples: Samples
     prefilter: Prefilter
+    shapes: CompiledShapes
 
 
 def compiled_range(aggregation: ast.RangeAggregation) -> CompiledRange:
@@ -191,8 +193,10 @@ def compiled_range(aggregation: ast.RangeAggregation) -> CompiledRange:
         samples, also = unwrapped(unwrap, value_hashes if is_counted else None)
     elif aggregation.function in _OF_BYTES:
         samples = line_bytes
-    prefilter = prefilter_of(aggregation.range.query.stages)
-    return CompiledRange(aggregation, _pipeline(aggregation, also), samples, prefilter)
+    stages = aggregation.range.query.stages
+    pipeline = _pipeline(aggregation, also)
+    shapes = CompiledShapes(stages, pipeline.hints, pipeline)
+    return CompiledRange(aggregation, pipeline, samples, prefilter_of(stages), shapes)
 
 
 def _pipeline(aggregation: ast.RangeAggregation, also: frozenset[str]) -> Pipeline:
@@ -228,5 +232,9 @@ def scan_of(
         # functions that depend on that order must scan the oldest fragments first.
         newest_first=not evaluator.is_ordered,
         prefilter=compiled.prefilter,
-        fields=evaluator.fields,
+        shapes=LeafShapes(
+            compiled.shapes,
+            takes_seconds=windows.has_whole_seconds and not evaluator.is_ordered,
+            is_ordered=evaluator.is_ordered,
+        ),
     )

@@ -4,7 +4,7 @@ Reading order: `stage` (the interface), `pipeline`, `search` (skipping stored li
 
 Filters: `line_filter` and `label_filter`, with `regex`, `addresses` and `conversions`.
 Parsers: `parsers` (json, logfmt, unpack) and `captures` (regexp, pattern) call the
-kernels in `fields`; `extraction` turns fields into labels, held as `label_cells`;
-`promoted` reads fields that packs store as columns. Others: `formats` (templates),
+kernels in `fields`; `extraction` turns fields into labels, held as `label_cells`.
+Others: `formats` (templates),
 `drop_keep`, `decolorize`, `unwrap`.
 """

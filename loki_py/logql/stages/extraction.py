@@ -29,7 +29,7 @@ def finish(frame: Frame, columns: Mapping[str, pl.Series], wants: Wants) -> None
     Args:
         columns: each field's values, null where a row has none.
     """
-    passed = _set_columns(frame, columns, wants)
+    passed = set_columns(frame, columns, wants)
     if passed is not None:
         frame.filter(passed)
 
@@ -45,7 +45,7 @@ def set_cells(frame: Frame, cells: Cells, wants: Wants) -> Mask | None:
         ]
         if len(dense) < len(cells.names):
             frame.add_sparse(cells.without({*dense}))
-    return _set_columns(frame, {name: cells.column(name) for name in dense}, wants)
+    return set_columns(frame, {name: cells.column(name) for name in dense}, wants)
 
 
 def _without_late_duplicates(frame: Frame, cells: Cells) -> Cells:
@@ -64,9 +64,10 @@ def _without_late_duplicates(frame: Frame, cells: Cells) -> Cells:
     return cells
 
 
-def _set_columns(
+def set_columns(
     frame: Frame, columns: Mapping[str, pl.Series], wants: Wants
 ) -> Mask | None:
+    """Store fields as labels; return the rows that pass the filters, None for all."""
     found_here: dict[str, Mask] = {}
     for name, values in columns.items():
         for label, part in by_label(frame, name, values):
@@ -97,6 +98,14 @@ def by_label(
 def is_wanted_stem(name: str, wants: Wants) -> bool:
     """Return whether a field may become a label that is wanted."""
     return _is_wanted(name, wants) or _is_wanted(name + DUPLICATE_SUFFIX, wants)
+
+
+def has_plain_names(wants: Wants) -> bool:
+    """Return whether the labels that matter are known, and none is a renamed field."""
+    if wants.labels is None:
+        return False
+    names = wants.labels.union(wants.hints.filters, wants.hints.required or ())
+    return not any(name.endswith(DUPLICATE_SUFFIX) for name in names)
 
 
 def is_needed(frame: Frame, name: str, exposed: Collection[str]) -> bool:

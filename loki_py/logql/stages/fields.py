@@ -1,7 +1,7 @@
 """Extract fields from a column of lines, with the kernels `fields_*.c`.
 
 The kernels read every line, valid or not, and do not hold the GIL. Lines are a Polars
-or Arrow column of strings without nulls.
+or Arrow column of strings without nulls, or shapes.
 """
 
 from collections.abc import Iterator, Sequence
@@ -27,8 +27,9 @@ from loki_py.logql.patterns import Capture, PatternPart
 from loki_py.logql.stages.label_cells import Cells, Mask
 from loki_py.logql.template.bounds import check_labels
 from loki_py.model.batch import joined_arrays
+from loki_py.shapes.texts import Shapes
 
-Lines: TypeAlias = "pl.Series | pa.Array"
+Lines: TypeAlias = "pl.Series | pa.Array | Shapes"
 Path: TypeAlias = tuple[str | int, ...]
 """A JSON path: a sequence of object keys and array indices."""
 
@@ -101,6 +102,11 @@ class Fields:
     error: npt.NDArray[np.uint8]
     error_at: npt.NDArray[np.uint32] | None = None
 
+    @classmethod
+    def of_errors(cls, error: npt.NDArray[np.uint8]) -> "Fields":
+        none = np.zeros(0, np.uint32)
+        return cls(Cells(len(error), (), none, none, none.reshape(0, 4), ()), error)
+
     @property
     def names(self) -> Sequence[str]:
         return self.cells.names
@@ -141,6 +147,7 @@ class _Options(NamedTuple):
     last_wins: bool = False
     is_strict: bool = False
     keeps_empty: bool = False
+    has_marks: bool = False
 
 
 def json_fields(
@@ -232,6 +239,14 @@ def pattern_fields(
     return _extract("pattern_fields", lines, names, options, steps)
 
 
+def outlines_of(lines: Lines, parser: str, names: Sequence[str]) -> Fields:
+    """Return a cell for each line: the line with only these fields.
+
+    `failed` marks the lines that are unchanged instead; see `shaping.outlines`.
+    """
+    return _extract(f"{parser}_outlines", lines, names, _Options(), names)
+
+
 def _extract(
     kernel: str,
     lines: Lines,
@@ -243,6 +258,9 @@ def _extract(
 
     Raises: TemplatesTooLarge if names and values exceed the memory limit for labels.
     """
+    if isinstance(lines, Shapes):
+        lines = lines.texts
+        options = options._replace(has_marks=True)
     extraction = _FieldCollector(kernel, names, options, steps)
     for lines_slice in _slices_of(lines):
         extraction.add(lines_slice)
@@ -284,7 +302,7 @@ class _LineSlice(NamedTuple):
         return cls(moved, [memoryview(buffers[i])[a:b] for i, a, b in ranges])
 
 
-def _slices_of(lines: Lines) -> Iterator[_LineSlice]:
+def _slices_of(lines: "pl.Series | pa.Array") -> Iterator[_LineSlice]:
     """Yield the lines in at least one slice."""
     if not len(lines):
         yield _LineSlice(np.zeros((0, 4), np.uint32), [])

@@ -1,6 +1,9 @@
 """Line filters: `|= != |~ !~ |> !>`, ip() and `or` chains."""
 
-from collections.abc import Callable
+import re
+from collections.abc import Callable, Sequence
+from functools import partial, reduce
+from operator import or_
 from typing import TypeAlias
 
 import numpy as np
@@ -8,7 +11,11 @@ import polars as pl
 
 from loki_py.logql import ast
 from loki_py.logql.exec.frame import Frame, Mask
-from loki_py.logql.patterns import parse_line_pattern
+from loki_py.logql.patterns import PatternPart, parse_line_pattern
+from loki_py.logql.shapes import parser_rules
+from loki_py.logql.shapes.automata import Automaton, literal_automaton, regexp_automaton
+from loki_py.logql.shapes.match_rule import samples_of
+from loki_py.logql.shapes.rule import Reading, ShapeRule
 from loki_py.logql.stages.addresses import addresses_in
 from loki_py.logql.stages.fields import pattern_fields
 from loki_py.logql.stages.regex import Regex, contains
@@ -20,8 +27,12 @@ from loki_py.logql.stages.stage import (
     Wants,
     Writes,
 )
+from loki_py.shapes.texts import Doubts, Shapes
 
 Test: TypeAlias = Callable[[pl.Series], Mask]
+
+_WITHIN_AN_ID = re.compile(r"(?:\(\?i\))?[-.:0-9a-f]*")
+"""Nearly every shape has a variable that may hold such a term, so none is tried."""
 
 
 def line_filter(stage: ast.LineFilter, wants: Wants) -> Apply:  # noqa: ARG001
@@ -63,6 +74,41 @@ def _term_test(op: ast.LineFilterOp, term: ast.LineTerm) -> Test:
             return lambda lines: ~pattern_fields(lines, parts, ()).failed
 
 
+def on_shapes(stage: ast.LineFilter, wants: Wants) -> ShapeRule | None:  # noqa: ARG001
+    tests = [_shape_test(stage.op, term) for term in stage.terms]
+
+    def read(shapes: Shapes, _: Sequence[str]) -> Reading:
+        doubts, found = zip(*(t(shapes) for t in filter(None, tests)), strict=True)
+        is_rejected = reduce(or_, found) == stage.op.is_negative
+        return Reading(reduce(or_, doubts), is_rejected.view(np.uint8))
+
+    return ShapeRule(read) if all(tests) else None
+
+
+def _shape_test(
+    op: ast.LineFilterOp, term: ast.LineTerm
+) -> Callable[[Shapes], tuple[Doubts, Mask]] | None:
+    """Return a function that finds the shapes with a term; see `shapes.match_rule`."""
+    if term.is_ip or _WITHIN_AN_ID.fullmatch(term.value):
+        return None
+    if op in {ast.LineFilterOp.PATTERN, ast.LineFilterOp.NOT_PATTERN}:
+        parts = parse_line_pattern(term.value)
+        return partial(_matching, parts) if parser_rules.is_ruled(parts) else None
+    is_regexp = op in {ast.LineFilterOp.REGEXP, ast.LineFilterOp.NOT_REGEXP}
+    automaton = (regexp_automaton if is_regexp else literal_automaton)(term.value)
+    return partial(_sampled, automaton, _term_test(op, term)) if automaton else None
+
+
+def _matching(parts: Sequence[PatternPart], shapes: Shapes) -> tuple[Doubts, Mask]:
+    reading = parser_rules.pattern_reading(shapes, parts, None)
+    return reading.doubts, reading.error == 0
+
+
+def _sampled(automaton: Automaton, test: Test, shapes: Shapes) -> tuple[Doubts, Mask]:
+    doubts, samples = samples_of(shapes, automaton)
+    return doubts, test(samples)
+
+
 def literal_of(stage: ast.LineFilter) -> str | None:
     """Return the string of a plain `|= "…"`; None for any other filter."""
     term, *others = stage.terms
@@ -81,4 +127,5 @@ LINE_FILTER = StageKind(
         alters_labels=False,
         is_slow=False,
     ),
+    on_shapes,
 )

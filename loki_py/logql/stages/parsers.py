@@ -4,7 +4,7 @@ Loki's parsers stop reading a line once they have all labels that the query requ
 (`Hints.required`), so an error after that point is not reported here either.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import TypeAlias
 
@@ -21,19 +21,24 @@ from loki_py.logql.exec.frame import (
     present_in,
     with_nulls,
 )
+from loki_py.logql.shapes import parser_rules
+from loki_py.logql.shapes.rule import DOES_NOTHING, Errors, Read, Reading, ShapeRule
 from loki_py.logql.stages.extraction import (
     PARSER_EFFECTS,
     by_label,
+    has_plain_names,
     is_needed,
     is_wanted_stem,
     rows_with_all,
     set_cells,
+    set_columns,
     taken_mask,
 )
 from loki_py.logql.stages.fields import (
     ENTRY,
     NOT_JSON,
     Fields,
+    Path,
     json_fields,
     json_paths,
     logfmt_fields,
@@ -48,11 +53,15 @@ from loki_py.logql.stages.stage import (
     Wants,
     Writes,
 )
+from loki_py.model.batch import value_bytes_of
+from loki_py.shapes.texts import Shapes
 
 JSON_ERROR = "JSONParserErr"
 LOGFMT_ERROR = "LogfmtParserErr"
 
 _ERRORS = frozenset({ERROR, ERROR_DETAILS})
+_EMPTY_LINE = 255
+"""In place of a kind of error, marks a line in which expressions set no labels."""
 
 _Extract: TypeAlias = Callable[[Frame, pl.Series, Sequence[str] | None], Fields]
 """Maps (frame, some of its lines, names to extract or None for all) to the fields."""
@@ -113,13 +122,6 @@ def unpack(stage: ast.UnpackParser, wants: Wants) -> Apply:  # noqa: ARG001
     return apply
 
 
-def exposed_by(stage: ast.JsonParser | ast.LogfmtParser, wants: Wants) -> Names:
-    """Return the labels to read from promoted fields; None if lines must be parsed."""
-    if isinstance(stage, ast.LogfmtParser) and (stage.strict or stage.keep_empty):
-        return None
-    return _labels_to_extract(wants, can_fail=False)
-
-
 def reads_errors(wants: Wants) -> bool:
     """Return whether a parser's errors can affect the query's result."""
     return wants.hints.preserve_error or any(map(wants.label, _ERRORS))
@@ -165,15 +167,20 @@ def _parser(extract: _Extract, wants: Wants, *, error: str | None) -> Apply:
         else:
             lines = frame.lines.filter(pl.Series(~done))
             fields = extract(frame, lines, names).spread(~done)
-        # Errors are set afterwards, so early filters do not see this parser's error.
-        passed = set_cells(frame, fields.cells, wants)
-        if error is not None:
-            ignored = rows_with_all(frame, required) if fields.error.any() else None
-            _set_errors(frame, fields, wants, error, ignored=ignored)
-        if passed is not None:
-            frame.filter(passed)
+        _conclude(frame, fields, set_cells(frame, fields.cells, wants), wants, error)
 
     return apply
+
+
+def _conclude(
+    frame: Frame, fields: Fields, passed: Mask | None, wants: Wants, error: str | None
+) -> None:
+    # Errors are set after the labels, so early filters do not see this parser's error.
+    if error is not None and fields.error.any():
+        ignored = rows_with_all(frame, wants.hints.required)
+        _set_errors(frame, fields, wants, error, ignored=ignored)
+    if passed is not None:
+        frame.filter(passed)
 
 
 def _settable(labels: Names, fields: Sequence[str] | None) -> list[str] | None:
@@ -198,42 +205,60 @@ def _set_errors(
 
 def _json_expressions(stage: ast.JsonParser, wants: Wants) -> Apply:
     """Compile `| json a="path"`; lines that do not start like JSON get no labels."""
-    paths = {
+    paths = _paths_of(stage, wants)
+
+    def apply(frame: Frame) -> None:
+        fields = json_paths(frame.lines, paths)
+        columns = {name: fields.column(name) for name in paths}
+        skipped = (fields.error == NOT_JSON) | (frame.lines == "").to_numpy()
+        _set_expressions(frame, columns, fields, wants, JSON_ERROR, skipped=skipped)
+
+    return apply
+
+
+def _paths_of(stage: ast.JsonParser, wants: Wants) -> dict[str, Path]:
+    return {
         one.name: one.path
         for one in stage.extractions
         if is_wanted_stem(one.name, wants) or reads_errors(wants)
     }
 
-    def apply(frame: Frame) -> None:
-        done = rows_with_all(frame, wants.hints.required)
-        fields = json_paths(frame.lines, paths)
-        skipped = (fields.error == NOT_JSON) | (frame.lines == "").to_numpy()
-        for name in paths:
-            set_expression(frame, name, fields.column(name), _either(done, skipped))
-        if reads_errors(wants):
-            _set_errors(frame, fields, wants, JSON_ERROR, ignored=done)
-
-    return apply
-
 
 def _logfmt_expressions(stage: ast.LogfmtParser, wants: Wants) -> Apply:
     """Compile `| logfmt a="key"`; if a line repeats the key, its last value wins."""
-    keys = {o.name: o.key for o in stage.extractions if is_wanted_stem(o.name, wants)}
-    # Keys that are not valid label names can never match, so they are left out.
-    names = sorted({key for key in keys.values() if key.isidentifier()})
+    keys, names = _keys_of(stage, wants)
 
     def apply(frame: Frame) -> None:
-        done = rows_with_all(frame, wants.hints.required)
         fields = logfmt_keys(frame.lines, names, strict=stage.strict)
-        for name, key in keys.items():
-            set_expression(frame, name, fields.column(key), done)
-        if reads_errors(wants):
-            _set_errors(frame, fields, wants, LOGFMT_ERROR, ignored=done)
+        columns = {name: fields.column(key) for name, key in keys.items()}
+        _set_expressions(frame, columns, fields, wants, LOGFMT_ERROR)
 
     return apply
 
 
-def set_expression(
+def _keys_of(stage: ast.LogfmtParser, wants: Wants) -> tuple[dict[str, str], list[str]]:
+    """Return each wanted label's key, and the keys that can match: the label names."""
+    keys = {o.name: o.key for o in stage.extractions if is_wanted_stem(o.name, wants)}
+    return keys, sorted({key for key in keys.values() if key.isidentifier()})
+
+
+def _set_expressions(
+    frame: Frame,
+    columns: Mapping[str, pl.Series],
+    fields: Fields,
+    wants: Wants,
+    error: str,
+    *,
+    skipped: Mask | None = None,
+) -> None:
+    done = rows_with_all(frame, wants.hints.required)
+    for name, values in columns.items():
+        _set_expression(frame, name, values, _either(done, skipped))
+    if reads_errors(wants):
+        _set_errors(frame, fields, wants, error, ignored=done)
+
+
+def _set_expression(
     frame: Frame, name: str, values: pl.Series, skipped: Mask | None
 ) -> None:
     """Set an expression's values, overwriting the label of an earlier parser.
@@ -261,6 +286,88 @@ def _either(a: Mask | None, b: Mask | None) -> Mask | None:
     return a | b
 
 
+def json_on_shapes(stage: ast.JsonParser, wants: Wants) -> ShapeRule | None:
+    required = wants.hints.required
+    if required == frozenset():
+        return DOES_NOTHING
+    if not has_plain_names(wants):
+        return None
+    if stage.extractions:
+        return _paths_on_shapes(_paths_of(stage, wants), wants)
+    objects_of = sorted(required or ())
+
+    def read(shapes: Shapes, names: Sequence[str]) -> Reading:
+        # If errors count, `_conclude` ignores those after the last required name.
+        early = bool(names) and not reads_errors(wants)
+        fields = json_fields(shapes, names, stops_early=early, objects_of=objects_of)
+        return parser_rules.json_reading(shapes, fields, names)
+
+    return _rule_of(read, wants, error=JSON_ERROR)
+
+
+def _paths_on_shapes(paths: dict[str, Path], wants: Wants) -> ShapeRule | None:
+    def read(shapes: Shapes, names: Sequence[str]) -> Reading:
+        fields = json_paths(shapes, paths)
+        fields.error[value_bytes_of(shapes.texts) == 0] = _EMPTY_LINE
+        return parser_rules.json_reading(shapes, fields, names, paths)
+
+    def apply(frame: Frame, columns: Mapping[str, pl.Series], error: Errors) -> None:
+        skipped = (error == NOT_JSON) | (error == _EMPTY_LINE)
+        fields = Fields.of_errors(error * (error != _EMPTY_LINE))
+        _set_expressions(frame, columns, fields, wants, JSON_ERROR, skipped=skipped)
+
+    required = wants.hints.required or ()
+    names = [name for name in paths if is_wanted_stem(name, wants) or name in required]
+    return ShapeRule(read, names, apply) if parser_rules.are_ruled(paths) else None
+
+
+def logfmt_on_shapes(stage: ast.LogfmtParser, wants: Wants) -> ShapeRule | None:
+    """A strict parser has no rule, because its errors name a position in the line."""
+    if wants.hints.required == frozenset():
+        return DOES_NOTHING
+    if stage.strict or not has_plain_names(wants):
+        return None
+    if stage.extractions:
+        return _keys_on_shapes(*_keys_of(stage, wants), wants)
+
+    def read(shapes: Shapes, names: Sequence[str]) -> Reading:
+        if not (keeps_empty := stage.keep_empty):
+            shapes = parser_rules.with_logfmt_names(shapes, names)
+        fields = logfmt_fields(shapes, names, keep_empty=keeps_empty)
+        keys = {name: name for name in names}
+        return parser_rules.logfmt_reading(
+            shapes, fields, keys, keeps_empty=keeps_empty
+        )
+
+    return _rule_of(read, wants, error=None)
+
+
+def _keys_on_shapes(keys: dict[str, str], valid: list[str], wants: Wants) -> ShapeRule:
+    def read(shapes: Shapes, names: Sequence[str]) -> Reading:
+        fields = logfmt_keys(shapes, valid, strict=False)
+        own = {name: keys[name] for name in names}
+        return parser_rules.logfmt_reading(shapes, fields, own, keeps_empty=True)
+
+    def apply(frame: Frame, columns: Mapping[str, pl.Series], error: Errors) -> None:
+        _set_expressions(frame, columns, Fields.of_errors(error), wants, LOGFMT_ERROR)
+
+    return ShapeRule(read, [*keys], apply)
+
+
+def _rule_of(read: Read, wants: Wants, *, error: str | None) -> ShapeRule:
+    """Return the rule that does what the stage of `_parser` does."""
+    labels = _labels_to_extract(wants, can_fail=error is not None)
+    assert labels is not None
+    error = error if reads_errors(wants) else None
+    wants = replace(wants, labels=labels)
+
+    def apply(frame: Frame, columns: Mapping[str, pl.Series], errors: Errors) -> None:
+        passed = set_columns(frame, columns, wants)
+        _conclude(frame, Fields.of_errors(errors), passed, wants, error)
+
+    return ShapeRule(read, sorted(labels), apply)
+
+
 def _effects_of(stage: ast.JsonParser | ast.LogfmtParser) -> Effects:
     """Return a parser's effects; with expressions, it may overwrite parsed labels."""
     if stage.extractions:
@@ -268,8 +375,8 @@ def _effects_of(stage: ast.JsonParser | ast.LogfmtParser) -> Effects:
     return PARSER_EFFECTS
 
 
-JSON = StageKind(ast.JsonParser, json, _effects_of)
-LOGFMT = StageKind(ast.LogfmtParser, logfmt, _effects_of)
+JSON = StageKind(ast.JsonParser, json, _effects_of, json_on_shapes)
+LOGFMT = StageKind(ast.LogfmtParser, logfmt, _effects_of, logfmt_on_shapes)
 UNPACK = StageKind(
     ast.UnpackParser,
     unpack,

@@ -1,6 +1,7 @@
 """Pipelines: stages in order, each compiled to produce only what later ones read."""
 
 from collections.abc import Sequence
+from functools import cached_property
 from itertools import takewhile
 
 import numpy as np
@@ -16,13 +17,13 @@ from loki_py.logql.exec.frame import (
     metadata_sources,
 )
 from loki_py.logql.exec.stream_table import StreamTable
+from loki_py.logql.shapes.rule import ShapeRule
 from loki_py.logql.stages.label_filter import early_test_of, names_of
 from loki_py.logql.stages.label_filter import test_of as filter_test
 from loki_py.logql.stages.line_filter import literal_of, test_of
-from loki_py.logql.stages.promoted import PromotedFields
-from loki_py.logql.stages.registry import compile_stage, effects_of
+from loki_py.logql.stages.registry import compile_stage, effects_of, rule_of
 from loki_py.logql.stages.stage import Apply, Hints, Names, Test, Wants, union
-from loki_py.model.batch import EntryBatch
+from loki_py.model.batch import EntryBatch, numbers_of
 from loki_py.scan.spec import Columns
 
 
@@ -34,24 +35,22 @@ class Pipeline:
         extracts_all: whether some parser extracts every label of a line.
         is_empty: whether stages do nothing, so that every row survives as it is.
         by_line: whether a stage may take long for each line.
-        promoted: replaces the first stage (or a leading `| json | logfmt`) with a read
-            of promoted fields; None if lines are needed.
     """
 
     def __init__(self, stages: Sequence[ast.Stage], wants: Wants) -> None:
         self.is_empty = all(map(_only_drops_errors, stages))
+        self.hints = wants.hints
         leading, rest = split_line_filters(stages)
         self._line_tests = [(literal_of(one), test_of(one)) for one in leading]
         applied: list[Apply] = []
-        self.promoted: PromotedFields | None = None
-        runs_both = rest[:2] == [ast.JsonParser(), ast.LogfmtParser()]
-        self._promoted_count = 2 if runs_both else 1
         effects = [effects_of(stage) for stage in rest]
-        for at, stage in reversed([*enumerate(rest, 1)]):
+        self._shows_lines = wants.line
+        self._line_readers: dict[int, tuple[ast.Stage, Wants]] = {}
+        for place, stage in reversed([*enumerate(rest)]):
             applied.append(compile_stage(stage, wants))
-            if at == self._promoted_count and not leading:
-                self.promoted = PromotedFields.of(rest[0], wants, runs_both=runs_both)
-            wants = effects[at - 1].wants_before(wants)
+            if effects[place].reads_entry:
+                self._line_readers[place] = stage, wants
+            wants = effects[place].wants_before(wants)
         self._stages = applied[::-1]
         parses = any(each.writes_unnamed_labels for each in effects)
         self.extracts_all = parses and wants.labels is None
@@ -69,6 +68,19 @@ class Pipeline:
             in_place=True,
         )
 
+    @cached_property
+    def shape_rules(self) -> dict[int, ShapeRule] | None:
+        """The rule of each stage that reads lines, by position; None if one has none.
+
+        The leading line filters are not among the stages.
+        """
+        rules = {}
+        for place, (stage, wants) in self._line_readers.items():
+            if (rule := rule_of(stage, wants)) is None:
+                return None
+            rules[place] = rule
+        return None if self._shows_lines else rules
+
     def run(self, batch: EntryBatch, table: StreamTable) -> Frame:
         """Return the rows that survive, with the wanted labels."""
         rows: Rows | None = None
@@ -82,15 +94,15 @@ class Pipeline:
             rows=rows,
             lines=lines if self._reads_line else None,
         )
-        stages = self._stages
-        if batch.fields is not None:
-            assert self.promoted is not None
-            self.promoted.apply(frame, batch.fields)
-            stages = stages[self._promoted_count :]
-        for stage in stages:
+        rules = {} if batch.fields is None else self.shape_rules
+        assert rules is not None
+        for place, stage in enumerate(self._stages):
             if len(frame) == 0:
                 break
-            stage(frame)
+            if place in rules:
+                _apply_rule(rules[place], place, frame, batch)
+            else:
+                stage(frame)
         return frame
 
     def _passing(self, batch: EntryBatch) -> tuple[pl.Series, Rows | None]:
@@ -108,6 +120,22 @@ class Pipeline:
                 if self._reads_line or test is not tests[-1]:
                     lines = lines.filter(pl.Series(keep))
         return lines, rows
+
+
+def field_key_of(place: int, name: str = "") -> str:
+    """Return the key in `EntryBatch.fields` of a stage's field, or of its errors."""
+    return f"{place} {name}"
+
+
+def _apply_rule(rule: ShapeRule, place: int, frame: Frame, batch: EntryBatch) -> None:
+    fields = (batch if len(frame) == len(batch) else batch.take(frame.row)).fields
+    assert fields is not None
+    columns = {
+        name: pl.Series(fields[key].dictionary_decode())
+        for name in rule.names
+        if (key := field_key_of(place, name)) in fields
+    }
+    rule.apply(frame, columns, numbers_of(fields[field_key_of(place)], np.uint8))
 
 
 def split_line_filters(

@@ -55,20 +55,25 @@ _PERL = {
 }
 
 
-def rust_pattern(pattern: str) -> str | None:
-    """Return a pattern that means in Rust what `pattern` means in RE2, or None."""
-    out = []
+def tokens_of(pattern: str) -> list[tuple[str, str]] | None:
+    """Return the kind and text of each token; None if one is not in `_TOKEN`."""
+    tokens = []
     at = 0
     while at < len(pattern):
         token = _TOKEN.match(pattern, at)
         if token is None:
             return None
         at = token.end()
-        translated = _translated(token.lastgroup or "", token.group())
-        if translated is None:
-            return None
-        out.append(translated)
-    return "".join(out)
+        tokens.append((token.lastgroup or "", token.group()))
+    return tokens
+
+
+def rust_pattern(pattern: str) -> str | None:
+    """Return a pattern that means in Rust what `pattern` means in RE2, or None."""
+    if (tokens := tokens_of(pattern)) is None:
+        return None
+    out = [_translated(*token) for token in tokens]
+    return None if None in out else "".join(filter(None, out))
 
 
 def _translated(kind: str, text: str) -> str | None:

@@ -3,6 +3,7 @@
 from typing import Any
 
 from loki_py.logql import ast
+from loki_py.logql.shapes.rule import ShapeRule
 from loki_py.logql.stages import (
     captures,
     decolorize,
@@ -38,3 +39,7 @@ def compile_stage(stage: ast.Stage, wants: Wants) -> Apply:
 
 def effects_of(stage: ast.Stage) -> Effects:
     return _BY_NODE[type(stage)].effects(stage)
+
+
+def rule_of(stage: ast.Stage, wants: Wants) -> ShapeRule | None:
+    return _BY_NODE[type(stage)].on_shapes(stage, wants)

@@ -6,6 +6,7 @@ from enum import Enum, auto
 from typing import Generic, TypeAlias, TypeVar
 
 from loki_py.logql.exec.frame import Frame, Mask
+from loki_py.logql.shapes.rule import ShapeRule
 
 Apply: TypeAlias = Callable[[Frame], None]
 """Change a frame in place: filter rows, set labels, replace lines.
@@ -142,11 +143,14 @@ class StageKind(Generic[Node]):
         node: the stage's class in the syntax tree.
         build: compiles the stage; the compiled stage may omit output that no later
             stage reads.
+        on_shapes: for a stage that reads lines, returns how it runs on their shapes.
+            The default is None: the lines are read.
     """
 
     node: type[Node]
     build: Callable[[Node, Wants], Apply]
     effects: Callable[[Node], Effects] = lambda _: Effects()
+    on_shapes: Callable[[Node, Wants], ShapeRule | None] = lambda *_: None
 
 
 def union(a: Names, b: Names) -> Names:

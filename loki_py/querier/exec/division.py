@@ -12,7 +12,7 @@ from typing import Protocol, TypeAlias
 
 from loki_py.logql.query_spec import LeafSpec
 from loki_py.querier.exec.evaluation import StartedTask
-from loki_py.querier.plan.tasks import ScanTask
+from loki_py.querier.plan.tasks import AccessPath, ScanTask
 
 SHARE_MIN = 1 / 16
 """A task that cannot join others is delegated only if it fills this much of a group."""
@@ -80,4 +80,5 @@ class Division:
 
 def _is_costly(task: ScanTask) -> bool:
     """Whether the task evaluates all its rows, which takes longer than a call."""
-    return task.partial is None and not task.columns.limit
+    is_decided = task.partial is not None or task.access is AccessPath.SHAPES
+    return not (is_decided or task.columns.limit)

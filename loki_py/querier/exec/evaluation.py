@@ -151,5 +151,7 @@ class Evaluation:
 
 def _layout_of(batch: EntryBatch) -> Hashable:
     """Return a key that is equal for batches that can be joined without conversion."""
-    fields = None if batch.fields is None else frozenset(batch.fields)
+    fields = None
+    if batch.fields is not None:  # slices of one column have the same dictionary
+        fields = (*(each.buffers()[1].address for each in batch.fields.values()),)
     return id(batch.streams), type(batch.line), fields, batch.found

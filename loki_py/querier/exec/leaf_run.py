@@ -290,7 +290,7 @@ class LeafRun:
         """Split the next rows into tasks, unless running tasks probably suffice."""
         if is_due := is_idle or self._rows_needed > rows.rows_min:
             self._queue.pop()
-            self._queue.add_tasks(rows.split(self._rows_needed))
+            self._queue.add_tasks(rows.split(self._rows_needed, self.stats))
         return is_due
 
     def _next_group(self) -> tuple[int, bool]:

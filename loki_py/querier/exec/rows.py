@@ -40,7 +40,7 @@ def fetch_rows(task: ScanTask, columns: Columns, stats: ReadStats) -> TaskRows:
             batch = duplicates.unique(batch, fragment.origin, stats)
         if task.tombstones:
             batch = batch.filter(task.tombstones.live(batch))
-        if task.columns != columns:
+        if task.has_filters and task.columns != columns:
             batch = projected(batch, columns)
         return (
             replace(batch, streams=task.relabel(batch.streams))

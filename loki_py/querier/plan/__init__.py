@@ -1,6 +1,7 @@
 """Turn fragments into scan tasks: decide what is read, and how.
 
 Pure, apart from the reader and the cache that are passed in. Reading order: `tasks`,
-`pack_fragments`, `fetched_packs`, `planner`; its steps `tombstones`, `replicas`,
-`rollups`, `sampling`, `shards` and `coalesce`; `explain`.
+`pack_fragments`, `fetched_packs`, `shaped_rows`, `planner`; its steps `tombstones`,
+`replicas`, `rollups`, `shapes`, `portions`, `sampling`, `shards` and `coalesce`;
+`explain`.
 """

@@ -46,10 +46,11 @@ def steps_of(skipped: Skipped, read: ReadStats) -> list[Pruned]:
         ("shard", read.shards, "shards", "evaluated by other queriers"),
         ("prune", read.groups_without, "row groups", "ruled out by Bloom filters"),
         ("rollups", read.rows_summed, "rows", "counted without being read"),
+        ("shapes", read.rows_sifted, "rows", "ruled out by their shapes"),
         ("cache", read.results_found, "tasks", "found in the result cache"),
         ("limit", read.units_unneeded, "tasks", "not needed for the limit"),
         ("filter", read.rows_filtered, "rows", "ruled out by their metadata"),
-        ("fields", read.rows_promoted, "lines", "replaced by promoted fields"),
+        ("fields", read.rows_promoted, "lines", "replaced by their shapes"),
         ("dedup", read.duplicates, "rows", "dropped as duplicates"),
     ]
     return [Pruned(*row) for row in rows]

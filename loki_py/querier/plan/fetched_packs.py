@@ -9,7 +9,6 @@ from loki_py.chunks.pack.decoding import FetchedRows
 from loki_py.chunks.pack.scan import Scanned, scanned
 from loki_py.errors import CorruptData, DataUnreadable
 from loki_py.model.batch import EntryBatch
-from loki_py.scan.line_fields import WantedFields
 from loki_py.scan.spec import Columns, ReadStats
 
 
@@ -25,12 +24,11 @@ class FetchedPack:
     key: str
     rows: FetchedRows
     columns: Columns
-    fields: WantedFields | None
     stats: ReadStats
 
     def __call__(self) -> EntryBatch:
         try:
-            [found] = scanned([self.rows], self.columns, fields=self.fields)
+            [found] = scanned([self.rows], self.columns)
         except CorruptData as error:
             raise DataUnreadable(error.problem_of(f"pack {self.key}")) from error
         return self.counted(found)
@@ -40,8 +38,6 @@ class FetchedPack:
         stats.block_rows += found.rows
         stats.block_bytes += found.line_bytes
         stats.metadata_bytes += batch.total_metadata_bytes()
-        if batch.fields is not None:
-            stats.rows_promoted += batch.line.null_count if batch.line else found.rows
         return batch
 
 
@@ -63,13 +59,12 @@ def decoded_together(
 def _decoding_key_of(decode: Callable[[], EntryBatch]) -> Hashable:
     if not isinstance(decode, FetchedPack):
         return None
-    return decode.columns, id(decode.columns.search), id(decode.fields)
+    return decode.columns, id(decode.columns.search)
 
 
 def _batches_of(packs: Sequence[FetchedPack]) -> list[EntryBatch]:
-    columns, fields = packs[0].columns, packs[0].fields
     try:
-        found = [*scanned([pack.rows for pack in packs], columns, fields=fields)]
+        found = [*scanned([pack.rows for pack in packs], packs[0].columns)]
     except CorruptData:
         return [decode() for decode in packs]  # so that the error names its pack
     return [pack.counted(each) for pack, each in zip(packs, found, strict=True)]

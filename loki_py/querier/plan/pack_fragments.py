@@ -13,8 +13,8 @@ import pyarrow as pa
 from loki_py.chunks.pack.byte_ranges import ByteRange, Fetched, PackRead, coalesce
 from loki_py.chunks.pack.decoding import FetchedRows
 from loki_py.chunks.pack.digests import PackDigests
-from loki_py.chunks.pack.footer import PackFooter, RollupBlock
-from loki_py.chunks.pack.reader import filter_read, promoted_share, row_read
+from loki_py.chunks.pack.footer import PackFooter, RollupBlock, ShapeBlockRef
+from loki_py.chunks.pack.reader import filter_read, row_read
 from loki_py.chunks.pack.rollups import RollupTable
 from loki_py.chunks.pack.selection import PackChunks, PackSelection
 from loki_py.errors import CorruptData, DataUnreadable
@@ -25,9 +25,9 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.runs import StreamRuns, run_starts
 from loki_py.querier.plan.fetched_packs import FetchedPack
 from loki_py.scan.fragments import Fragment, cache_key_of
-from loki_py.scan.line_fields import WantedFields
 from loki_py.scan.prefilter import RowFilter
 from loki_py.scan.spec import Columns, ReadStats
+from loki_py.shapes.block import ShapeBlock
 
 T = TypeVar("T")
 
@@ -68,6 +68,14 @@ class PackReader(Protocol):
         self, wanted: Sequence[tuple[PackRef, Sequence[RollupBlock]]], stats: ReadStats
     ) -> list[list[RollupTable]]:
         """Return each pack's wanted rollup blocks in order, skipping damaged blocks."""
+        ...
+
+    def shapes(
+        self,
+        wanted: Sequence[tuple[PackRef, Sequence[ShapeBlockRef]]],
+        stats: ReadStats,
+    ) -> list[list[ShapeBlock | None]]:
+        """Return each pack's wanted blocks of shapes; None for one that is damaged."""
         ...
 
     def fetch(self, ref: PackRef, read: PackRead[T], stats: ReadStats) -> T:
@@ -196,14 +204,12 @@ class RowGroups(Fragment):
     Attributes:
         row_filter: applied to the metadata columns that it needs, before the remaining
             columns are fetched.
-        fields: promoted fields that may be read in place of lines.
     """
 
     reader: PackReader
     ref: PackRef
     rows: PackSelection
     row_filter: RowFilter | None = None
-    fields: WantedFields | None = None
     _reads: dict[Columns, PackRead[Any]] = field(default_factory=dict, init=False)
 
     is_local = False
@@ -231,11 +237,6 @@ class RowGroups(Fragment):
     @property
     def line_bytes_max(self) -> int:
         return self.rows.line_bytes_max
-
-    @property
-    def has_fields(self) -> bool:
-        """Whether promoted fields replace some of the lines."""
-        return promoted_share(self.rows, self.fields) > 0
 
     @cached_property
     def min_ns(self) -> int:
@@ -279,7 +280,7 @@ class RowGroups(Fragment):
         only timestamps and some metadata: a second request would cost more.
         """
         if columns not in self._reads:
-            read: PackRead[Any] = row_read(self.rows, columns, fields=self.fields)
+            read: PackRead[Any] = row_read(self.rows, columns)
             if self._filter_read is not None:
                 both = sorted({*read.ranges, *self._filter_read.ranges})
                 whole = self._by_request(replace(self._filter_read, ranges=both))
@@ -299,7 +300,7 @@ class RowGroups(Fragment):
             rows = self.reader.fetch(self.ref, whole, stats)
         else:
             rows = self._fetch_matching(read, columns, stats)
-        return FetchedPack(self.origin, rows, columns, self.fields, stats)
+        return FetchedPack(self.origin, rows, columns, stats)
 
     def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:
         return self.fetch(columns, stats)()
@@ -315,7 +316,7 @@ class RowGroups(Fragment):
         with_bytes = PackRead(first.ranges, lambda got: (first.decode(got), got))
         matching, fetched = self.reader.fetch(self.ref, with_bytes, stats)
         stats.rows_filtered += self.rows_max - matching.rows_max
-        read = row_read(matching, columns, fields=self.fields)
+        read = row_read(matching, columns)
         missing = [each for each in read.ranges if not _is_within(each, first.ranges)]
 
         def with_first(more: Fetched) -> FetchedRows:

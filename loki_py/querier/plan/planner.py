@@ -6,6 +6,7 @@ The steps, in order; each drops work or makes it cheaper:
     tombstones  drop deleted and expired chunks; mark the tasks that must filter rows
     rollups     aggregate from rollups, without reading rows
     prune       drop row groups by their time range, Bloom filters and levels
+    shapes      drop rows by their shapes, and replace lines by fields
     sample      drop all but a share of the rows, if a sample is enough
     cache       reuse the partial results of earlier queries
     coalesce    join small tasks
@@ -13,29 +14,32 @@ The steps, in order; each drops work or makes it cheaper:
 Steps that need a pack's footer run only when the scan gets near the pack.
 """
 
-import math
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property, partial
 from typing import Any, Protocol
 
 import numpy as np
-import numpy.typing as npt
 
 from loki_py.chunks.pack.bloom_filters import BloomQuery, bloom_read
-from loki_py.chunks.pack.reader import promoted_share
 from loki_py.chunks.pack.selection import PackSelection
 from loki_py.cluster.peer_fragments import PeerFragment
 from loki_py.logql.query_spec import LeafSpec
 from loki_py.logql.stages.search import with_search
-from loki_py.model.batch import Rows
 from loki_py.model.label_policy import Restrictions
 from loki_py.model.tombstones import FOR_EVER
 from loki_py.querier.plan.coalesce import coalesced
 from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups
+from loki_py.querier.plan.portions import Portions
 from loki_py.querier.plan.replicas import without_copies
 from loki_py.querier.plan.rollups import counted_together, rolled_up, with_levels
 from loki_py.querier.plan.sampling import Sampling
+from loki_py.querier.plan.shapes import (
+    Left,
+    Shaped,
+    ShapeStep,
+    decided_together,
+)
 from loki_py.querier.plan.tasks import (
     AccessPath,
     Planned,
@@ -58,9 +62,8 @@ doubled if the task only searches the lines or does not read them. It is halved 
 start of a log query, and in a scan that would otherwise have work for only one
 thread."""
 
-LEADING_GROWTH = 8
-"""A scan that may stop early reads a pack in portions. Each portion aims for at least
-this many times the rows of the previous one."""
+SHAPES_WEIGHT = 4
+"""Where several packs are planned at once, a group of shapes counts as this many."""
 
 FIRST_KEYS = 3
 """Each Bloom filter key costs a request. So this many of a string's keys are tested
@@ -170,28 +173,36 @@ class Planner:
         return coalesced(self._cached(tasks, stats), stops_early=self._leaf.stops_early)
 
     def unopened(self, packs: Sequence[PackFragment]) -> list[UnopenedPacks]:
-        """Wrap sorted packs as task queue items; group them if rollups can be used."""
-        if (evaluator := self._shortcuts.from_rollups) is None:
-            return [
-                UnopenedPacks(p, partial(self._pack_tasks, p), p.weight) for p in packs
-            ]
-        plan = partial(self._rollup_tasks, evaluator)
+        """Wrap sorted packs as task queue items; group them for rollups or shapes."""
+        plan: Callable[[Sequence[PackFragment], ReadStats], Planned] = self._pack_tasks
+        groups: Iterable[list[PackFragment]] = counted_together(packs)
+        if evaluator := self._shortcuts.from_rollups:
+            plan = partial(self._rollup_tasks, evaluator)
+        elif not (packs and self._joins_shapes(waits=packs[0].waits)):
+            groups = ([pack] for pack in packs)
         return [
             UnopenedPacks(some[0], partial(plan, some), sum(p.weight for p in some))
-            for some in counted_together(packs)
+            for some in groups
         ]
+
+    def _joins_shapes(self, *, waits: bool) -> bool:
+        """Return whether packs gain from one plan; each is pruned after the other."""
+        step = self._shapes
+        levels = self._leaf.scan.prefilter.level_filter
+        if step is None or step.query.is_ordered:  # its tasks must come pack by pack
+            return False
+        return not (waits and (self._bloom_query or levels))
 
     def is_independent(self, pack: PackFragment) -> bool:
         """Return whether another querier can scan the pack, knowing only its key."""
         return pack.live is None and not self._task_of(pack).has_filters
 
-    def _pack_tasks(
-        self, pack: PackFragment, stats: ReadStats
-    ) -> Sequence[ScanTask | UnsplitRows]:
-        live = self._tombstones.live(pack, stats)
-        if not isinstance(live, PackFragment):
-            return []
-        return self._row_tasks(live.row_groups(stats), stats)
+    def _pack_tasks(self, packs: Sequence[PackFragment], stats: ReadStats) -> Planned:
+        found = (self._tombstones.live(pack, stats) for pack in packs)
+        live = [each for each in found if isinstance(each, PackFragment)]
+        if len(live) > 1:  # fetch them concurrently
+            live[0].scan.reader.footers([pack.ref for pack in live], stats)
+        return self._row_tasks([pack.row_groups(stats) for pack in live], stats)
 
     def _rollup_tasks(
         self,
@@ -203,21 +214,76 @@ class Planner:
         live_packs = (self._tombstones.live(pack, stats) for pack in packs)
         whole = [self._task_of(live) for live in live_packs if live is not None]
         tasks, left = rolled_up(whole, evaluator, stats)
-        rest = (UnopenedPacks(g, partial(self._row_tasks, g)) for g in left if g.rows)
+        rest = (UnopenedPacks(g, partial(self._row_tasks, [g])) for g in left if g.rows)
         return [*tasks, *rest]
 
-    def _row_tasks(
-        self, groups: RowGroups, stats: ReadStats
-    ) -> Sequence[ScanTask | UnsplitRows]:
-        groups = self._pruned(groups, stats)
+    def _row_tasks(self, packs: Sequence[RowGroups], stats: ReadStats) -> Planned:
+        planned: list[ScanTask | UnsplitRows | UnopenedPacks] = []
+        by_use: dict[bool, list[Shaped]] = {False: [], True: []}
+        for groups in (self._pruned(each, stats) for each in packs):
+            if self._leaf.stops_early:
+                planned += self._portions.unsplit(groups, stats)
+                continue
+            replaces_lines, parts = self._shaped(groups)
+            by_use[replaces_lines] += parts
+            if not parts:
+                planned += self._line_tasks(groups, stats)
+        steps = [
+            (some, partial(self._replaced if replaces_lines else self._sifted, some))
+            for replaces_lines, parts in by_use.items()
+            for some in decided_together(parts)
+        ]
+        if len(steps) == 1:
+            return [*planned, *steps[0][1](stats)]
+        for some, plan in steps:
+            rests = (replace(part.groups, rows=part.rest) for part in some if part.rest)
+            first = min([*rests, *(p.groups for p in some)], key=self._leaf.bound_of)
+            planned.append(UnopenedPacks(first, plan, SHAPES_WEIGHT))
+        return planned
+
+    def _shaped(self, groups: RowGroups) -> tuple[bool, list[Shaped]]:
+        """Return whether shapes may replace the lines, and the parts to try them on."""
+        step = self._shapes
+        if not (step and groups.rows and groups.rows.footer.shapes):
+            return False, []
+        # Delete predicates and duplicate hashes need the lines.
+        is_filtered = self._task_of(groups).filtered(groups.runs)
+        if not step.replaces_lines or is_filtered.all():
+            return False, step.divided(groups)
+        return True, step.divided(groups, replaces_lines=True, excluded=is_filtered)
+
+    def _sifted(self, parts: Sequence[Shaped], stats: ReadStats) -> Planned:
+        assert self._shapes is not None
+        return self._left_tasks(self._shapes.sifted(parts, stats), stats)
+
+    def _replaced(self, parts: Sequence[Shaped], stats: ReadStats) -> Planned:
+        """Return tasks for the rows whose shapes replace their lines, and the rest."""
+        step = self._shapes
+        assert step is not None
+        whole = [ScanTask(p.groups, AccessPath.SHAPES, step.columns) for p in parts]
+        task_of = dict(zip(parts, self._cached(whole, stats), strict=True))
+        found, left = step.replaced([p for p in parts if not task_of[p].partial], stats)
+        tasks = []
+        for part, task in task_of.items():
+            if task.partial:
+                tasks.append(task)
+                left[part] = part.rest.take(slice(0))
+            elif rows := found.get(part):
+                key = b"" if left[part] else task.cache_key  # it names all the rows
+                if rows.rows_max or key:
+                    tasks.append(replace(task, fragment=rows, cache_key=key))
+        return [*tasks, *self._left_tasks({part: left[part] for part in parts}, stats)]
+
+    def _left_tasks(self, left: Left, stats: ReadStats) -> list[ScanTask]:
+        assert self._shapes is not None
+        packs = self._shapes.by_pack(left)
+        return [task for groups in packs for task in self._line_tasks(groups, stats)]
+
+    def _line_tasks(self, groups: RowGroups, stats: ReadStats) -> list[ScanTask]:
         if not groups.rows:
             return []
-        if self._leaf.stops_early:
-            return [self._unsplit(groups, self._share_of(groups))]
-        whole = self._task_of(groups)
-        fields = None if whole.has_filters else self._leaf.scan.fields
-        reads_lines = whole.columns.line and promoted_share(groups.rows, fields) <= 0.5
-        copies_lines = reads_lines and not whole.columns.search
+        columns = self._task_of(groups).columns
+        copies_lines = columns.line and not columns.search
         task_bytes = self._task_bytes * (1 if copies_lines else 2)
         parts = (p for some in self._sampled(groups) for p in some.split(task_bytes))
         return self._cached([*map(self._row_groups_task, parts)], stats)
@@ -233,42 +299,25 @@ class Planner:
         ]
 
     @cached_property
-    def _rates(self) -> tuple[Rows, Rows, npt.NDArray[np.float64], dict[str, int]]:
-        """Each pack's time bounds and rows per nanosecond, and its position by key."""
-        low, high, rows = np.array(
-            [(p.min_ns, p.max_ns, p.rows_max) for p in self.packs]
-        ).T
-        rates = rows / (high.astype(np.float64) - low + 1).clip(min=1)
-        return low, high, rates, {pack.origin: at for at, pack in enumerate(self.packs)}
+    def _shapes(self) -> ShapeStep | None:
+        scan = self._leaf.scan
+        if scan.shapes is None or not scan.columns.line or self._leaf.sampling:
+            return None
+        columns = replace(scan.columns, line=False)
+        return ShapeStep(scan.shapes, columns, bool(self._found.relabel))
 
-    def _share_of(self, groups: RowGroups) -> float:
-        """Return a pack's share of the rows that all packs have in the middle of it."""
-        low, high, rates, positions = self._rates
-        own = positions[groups.origin]
-        middle_ns = (int(low[own]) + int(high[own])) // 2
-        total = rates[(low <= middle_ns) & (middle_ns <= high)].sum()
-        return float(rates[own] / max(total, rates[own]))
-
-    def _unsplit(
-        self, groups: RowGroups, share: float, rows_min: int = 0
-    ) -> UnsplitRows:
-        newest_first = self._leaf.scan.newest_first
-
-        def split(rows_count: int) -> Sequence[ScanTask | UnsplitRows]:
-            rows_count = max(rows_count, rows_min, 1)
-            leading, rest = groups.split_leading(
-                math.ceil(rows_count * share), newest_first=newest_first
-            )
-            size = TASK_LINE_BYTES if rows_min else TASK_LINE_BYTES // 2
-            size *= 2 if self._columns.search else 1
-            tasks = [*map(self._row_groups_task, leading.split(size))]
-            if newest_first:
-                tasks.reverse()  # with equal timestamps, the last row comes first
-            if rest is None:
-                return tasks
-            return [*tasks, self._unsplit(rest, share, LEADING_GROWTH * rows_count)]
-
-        return UnsplitRows(groups, split, rows_min)
+    @cached_property
+    def _portions(self) -> Portions:
+        assert self._leaf.early_stop is not None
+        return Portions(
+            self.packs,
+            self._row_groups_task,
+            self._shapes,
+            newest_first=self._leaf.scan.newest_first,
+            task_bytes=TASK_LINE_BYTES * (2 if self._columns.search else 1),
+            limit=self._leaf.early_stop.limit,
+            searches=bool(self._leaf.scan.prefilter.lines),
+        )
 
     def _row_groups_task(self, groups: RowGroups) -> ScanTask:
         return with_pushdown(self._task_of(groups), groups, self._leaf.scan)
@@ -404,13 +453,11 @@ class Planner:
 
 
 def with_pushdown(task: ScanTask, groups: RowGroups, scan: Scan) -> ScanTask:
-    """Return the task for row groups, with the row filter and fields that apply."""
-    # Delete predicates and duplicate hashes need the lines, not promoted fields.
-    fields = None if task.has_filters else scan.fields
+    """Return the task for row groups, with the row filter if that applies."""
     # In a multi-tenant query, the row filter would see the stored labels, which lack
     # `__tenant_id__`.
     row_filter = None if task.relabel else scan.prefilter.row_filter
-    return replace(task, fragment=replace(groups, row_filter=row_filter, fields=fields))
+    return replace(task, fragment=replace(groups, row_filter=row_filter))
 
 
 def _with_keys(groups: RowGroups, query: BloomQuery, stats: ReadStats) -> PackSelection:

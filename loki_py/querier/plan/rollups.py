@@ -7,9 +7,6 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import cast
 
-import numpy as np
-import numpy.typing as npt
-
 from loki_py.chunks.pack.rollup_reader import (
     PackRollups,
     blocks_for,
@@ -18,7 +15,6 @@ from loki_py.chunks.pack.rollup_reader import (
     passing,
 )
 from loki_py.chunks.pack.selection import PackSelection
-from loki_py.model.runs import StreamRuns
 from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups
 from loki_py.querier.plan.tasks import AccessPath, ScanTask
 from loki_py.scan.evaluators import RollupEvaluator
@@ -68,7 +64,7 @@ def rolled_up(
             left.append(RowGroups(reader, refs[at], chunks[at].selection))
             continue
         is_filtered = task.tombstones or task.duplicates
-        exclude = partial(_needs_rows, task) if is_filtered else None
+        exclude = task.filtered if is_filtered else None
         found[packs[at]] = PackRollups(chunks[at], tables[at], exclude)
     if not found:
         return [], left
@@ -95,12 +91,3 @@ def with_levels(
     blocks = level_blocks_for(groups.rows)
     [tables] = groups.reader.rollups([(groups.ref, blocks)], stats)
     return passing(groups.rows, tables, levels)
-
-
-def _needs_rows(task: ScanTask, runs: StreamRuns) -> npt.NDArray[np.bool_]:
-    found = np.zeros(len(runs.stream), np.bool_)
-    if task.tombstones:
-        found |= task.tombstones.touched(runs)
-    if task.duplicates:
-        found |= task.duplicates.overlaps.touched(task.fragment.streams, runs)
-    return found

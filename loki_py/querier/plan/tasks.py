@@ -4,11 +4,16 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 
+import numpy as np
+import numpy.typing as npt
+
 from loki_py.chunks.pack.byte_ranges import ByteRange
 from loki_py.model.label_policy import Restrictions
 from loki_py.model.labels import LabelSet
+from loki_py.model.runs import StreamRuns
 from loki_py.model.tombstones import NO_TOMBSTONES, StreamTombstones, Tombstones
 from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups
+from loki_py.querier.plan.shaped_rows import ShapedRows
 from loki_py.scan.duplicates import DuplicateFilter
 from loki_py.scan.fragments import Fragment
 from loki_py.scan.spec import Columns, ReadStats
@@ -49,8 +54,10 @@ class AccessPath(StrEnum):
     """By counting timestamps; local fragments fall back to COLUMNS if they cannot."""
     COLUMNS = "columns"
     """From timestamps and metadata."""
+    SHAPES = "shapes"
+    """From the shapes of lines; timestamps and metadata are read only if needed."""
     LINES = "lines"
-    """From lines as well, or from promoted fields where a pack has them."""
+    """From lines, timestamps and metadata."""
     REMOTE = "remote"
     """From the process that has the rows."""
 
@@ -82,11 +89,22 @@ class ScanTask:
     def has_filters(self) -> bool:
         return bool(self.duplicates or self.tombstones or self.relabel)
 
+    def filtered(self, runs: StreamRuns) -> npt.NDArray[np.bool_]:
+        """Mark the runs whose rows must pass the tombstones or the duplicate filter."""
+        found = np.zeros(len(runs.stream), np.bool_)
+        if self.tombstones:
+            found |= self.tombstones.touched(runs)
+        if self.duplicates:
+            found |= self.duplicates.overlaps.touched(self.fragment.streams, runs)
+        return found
+
     @property
     def ranges(self) -> Sequence[ByteRange]:
         """The byte ranges of a pack that are fetched first, one request per range."""
-        if self.partial is None and isinstance(self.fragment, RowGroups):
-            return self.fragment.first_read(self.columns).ranges
+        rows = self.fragment
+        groups = rows.exact if isinstance(rows, ShapedRows) else rows
+        if self.partial is None and isinstance(groups, RowGroups):
+            return groups.first_read(self.columns).ranges
         return ()
 
     def __str__(self) -> str:
@@ -94,11 +112,7 @@ class ScanTask:
         words = [f"{self.access} {rows.origin}", f"rows<={rows.rows_max}"]
         if ranges := self.ranges:
             words.append(f"ranges={len(ranges)} bytes={sum(n for _, n in ranges)}")
-        marks = {
-            "promoted": isinstance(rows, RowGroups) and rows.has_fields,
-            "dedup": self.duplicates,
-            "tombstones": self.tombstones,
-        }
+        marks = {"dedup": self.duplicates, "tombstones": self.tombstones}
         return " ".join([*words, *(name for name, used in marks.items() if used)])
 
 
@@ -112,7 +126,7 @@ class UnsplitRows:
     """
 
     fragment: RowGroups
-    split: "Callable[[int], Sequence[ScanTask | UnsplitRows]]"
+    split: "Callable[[int, ReadStats], Sequence[ScanTask | UnsplitRows]]"
     rows_min: int = 0
 
 

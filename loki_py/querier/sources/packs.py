@@ -1,11 +1,11 @@
 """Flushed data: list packs through the index, and fetch from them.
 
-Owns the request threads and the caches of footers and rollups; `close` waits for
-running requests.
+Owns the request threads and the caches of footers, rollups and shapes; `close` waits
+for running requests.
 """
 
 import asyncio
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
@@ -16,11 +16,12 @@ from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.lru import Lru
 from loki_py.base.runtime.scheduler import TENANTS_AT_ONCE, FairThreadPool
 from loki_py.base.runtime.threads import ThreadPool
-from loki_py.chunks.pack.byte_ranges import PackRead, SparseFile, coalesce
+from loki_py.chunks.pack.byte_ranges import Fetched, PackRead, SparseFile, coalesce
 from loki_py.chunks.pack.digests import PackDigests
-from loki_py.chunks.pack.footer import PackFooter, RollupBlock
+from loki_py.chunks.pack.footer import PackFooter, RollupBlock, ShapeBlockRef
 from loki_py.chunks.pack.reader import Pack
 from loki_py.chunks.pack.rollups import RollupTable, decoded_blocks
+from loki_py.chunks.pack.shape_reader import intact_shape_blocks
 from loki_py.errors import CorruptData, DataUnreadable, ObjectNotFound, PackGone
 from loki_py.index.chunk_table import ChunkSelection
 from loki_py.index.files import PackRef
@@ -30,21 +31,27 @@ from loki_py.querier.plan.pack_fragments import PackFragment, PackScan
 from loki_py.querier.sources.index import INDEX_REFRESH_NS, StoreIndex
 from loki_py.scan.spec import NOTHING_SKIPPED, ReadStats, Scan, Skipped
 from loki_py.scan.versions import PackSpans, spans_from
+from loki_py.shapes.block import ShapeBlock
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.fetch import REQUESTS_MAX, Fetch
 from loki_py.storage.packs import open_pack
 
 T = TypeVar("T")
+Ref = TypeVar("Ref", bound=RollupBlock | ShapeBlockRef)
+Block = TypeVar("Block", bound=RollupTable | ShapeBlock)
 
 FOOTERS_BYTES_MAX = 512 << 20
 """The memory limit for cached, parsed footers."""
 
 FOOTER_IDLE_S_MAX = 900
-"""How long unused footers and rollups stay cached. Most packs are merged within
+"""How long unused footers, rollups and shapes stay cached. Most packs are merged within
 minutes, after which their footers are not needed."""
 
 ROLLUPS_BYTES_MAX = 64 << 20
 """The memory limit for decoded rollups, enough for about four million rollups."""
+
+SHAPES_BYTES_MAX = 128 << 20
+"""The memory limit for decoded shapes, enough for about two million lines."""
 
 OPEN_PACK_BYTES = 128 << 10
 """Memory that an open object may use in addition to its footer."""
@@ -106,6 +113,9 @@ class StoreReader:
             CACHES.scaled(ROLLUPS_BYTES_MAX),
             name="rollups",
             idle_s_max=FOOTER_IDLE_S_MAX,
+        )
+        self._shapes = Lru[ShapeBlock](
+            CACHES.scaled(SHAPES_BYTES_MAX), name="shapes", idle_s_max=FOOTER_IDLE_S_MAX
         )
         self.index = StoreIndex(
             store, clock, self._index_pool, refresh_ns=refresh_ns, ahead_ns=ahead_ns
@@ -197,9 +207,15 @@ class StoreReader:
     def rollups(
         self, wanted: Sequence[tuple[PackRef, Sequence[RollupBlock]]], stats: ReadStats
     ) -> list[list[RollupTable]]:
-        # All requests start before the first is waited for.
-        started = [self._start_rollups(ref, blocks, stats) for ref, blocks in wanted]
-        return [finish() for finish in started]
+        found = self._blocks(self._rollups, decoded_blocks, wanted, stats)
+        return [[*filter(None, tables)] for tables in found]
+
+    def shapes(
+        self,
+        wanted: Sequence[tuple[PackRef, Sequence[ShapeBlockRef]]],
+        stats: ReadStats,
+    ) -> list[list[ShapeBlock | None]]:
+        return self._blocks(self._shapes, intact_shape_blocks, wanted, stats)
 
     def fetch(self, ref: PackRef, read: PackRead[T], stats: ReadStats) -> T:
         ranges = read.ranges
@@ -235,28 +251,42 @@ class StoreReader:
             stats.add(cost)
         return found
 
-    def _start_rollups(
-        self, ref: PackRef, blocks: Sequence[RollupBlock], stats: ReadStats
-    ) -> Callable[[], list[RollupTable]]:
-        """Request the uncached blocks; return a function that waits for all blocks."""
-        tables = {block: self._rollups.get((ref.key, block)) for block in blocks}
-        missing = [block for block, table in tables.items() if table is None]
-        if not missing:
-            return lambda: [*filter(None, tables.values())]
-        pack = self._opened(ref, stats)
-        block_ranges = ((block.offset, block.length) for block in missing)
-        ranges = coalesce(block_ranges, gap_bytes_max=self.request_bytes)
-        source = pack.read
-        stats.compressed_bytes += sum(length for _, length in ranges)
-        fetch = Fetch(self._requests.of(), source, ranges) if self.waits else None
-
-        def finish() -> list[RollupTable]:
+    def _blocks(
+        self,
+        cache: Lru[Block],
+        decode: Callable[
+            [PackFooter, Fetched, Sequence[Ref]], Iterable[tuple[Ref, Block]]
+        ],
+        wanted: Sequence[tuple[PackRef, Sequence[Ref]]],
+        stats: ReadStats,
+    ) -> list[list[Block | None]]:
+        """Return blocks of packs; all requests start before the first is waited for."""
+        found = [{at: cache.get((ref.key, at)) for at in own} for ref, own in wanted]
+        started = []
+        for (ref, _), blocks in zip(wanted, found, strict=True):
+            if missing := [at for at, block in blocks.items() if block is None]:
+                started.append((ref, blocks, missing, self._start(ref, missing, stats)))
+        for ref, blocks, missing, finish in started:
             with _errors_of_pack(ref):
-                data = fetch.result() if fetch else [(r[0], source(*r)) for r in ranges]
-                decoded = [*decoded_blocks(pack.footer, SparseFile(data), missing)]
-            for block, table in decoded:
-                self._rollups.put((ref.key, block), table, table.memory_bytes)
-            return [*filter(None, (tables | dict(decoded)).values())]
+                decoded = [*decode(*finish(), missing)]
+            for at, block in decoded:
+                cache.put((ref.key, at), block, block.memory_bytes)
+                blocks[at] = block
+        return [[*blocks.values()] for blocks in found]
+
+    def _start(
+        self, ref: PackRef, blocks: Sequence[Ref], stats: ReadStats
+    ) -> Callable[[], tuple[PackFooter, Fetched]]:
+        """Request some blocks; return a function that waits for their bytes."""
+        pack = self._opened(ref, stats)
+        block_ranges = ((block.offset, block.length) for block in blocks)
+        ranges = coalesce(block_ranges, gap_bytes_max=self.request_bytes)
+        stats.compressed_bytes += sum(length for _, length in ranges)
+        fetch = Fetch(self._requests.of(), pack.read, ranges) if self.waits else None
+
+        def finish() -> tuple[PackFooter, Fetched]:
+            data = fetch.result() if fetch else [(r[0], pack.read(*r)) for r in ranges]
+            return pack.footer, SparseFile(data)
 
         return finish
 

@@ -2,7 +2,6 @@
 
 import random
 from dataclasses import replace
-from itertools import combinations
 
 import numpy as np
 import polars as pl
@@ -17,9 +16,7 @@ from loki_py.chunks.pack import scan as pack_scan
 from loki_py.chunks.pack.decoding import FetchedRows
 from loki_py.chunks.pack.reader import row_read
 from loki_py.chunks.pack.scan import scanned
-from loki_py.logql.parser import parse
-from loki_py.logql.plan import plan_of
-from loki_py.logql.stages.search import LiteralSearch, with_search
+from loki_py.logql.stages.search import LiteralSearch
 from loki_py.model.batch import METADATA_COLUMNS_MAX
 from loki_py.scan.spec import Columns
 
@@ -196,35 +193,12 @@ def test_packs_of_all_versions_can_be_decoded_together(pack, metadata):
     assert_read_as_if_alone(parts, Columns(metadata=metadata), "7")
 
 
-def test_version_2_packs_with_different_field_orders_decode_together():
-    query = 'sum by (level, status) (count_over_time({app="web"} | logfmt [1h]))'
-    [leaf] = plan_of(parse(query), start_ns=0, end_ns=0, step_ns=10**12).leaves
-    packs = [
-        each for each in stored_packs("a370f99", "shop") if any(each.footer.promoted)
-    ]
+def test_version_2_packs_with_different_field_columns_decode_together():
+    packs = stored_packs("a370f99", "shop")
     parts = parts_of(packs, lambda p: p.footer.chunks.filter(IS_WEB)[:1])
-    pairs = [*combinations((part for part in parts if part.selection), 2)]
-    orders = {
-        tuple(
-            n for n in each.footer.parquet.column_names if "level" in n or "status" in n
-        )
-        for each in packs
-    }
 
-    def fields_of(some):
-        found = scanned(some, with_search(leaf.scan), fields=leaf.scan.fields)
-        return [
-            {
-                name: values.to_pylist()
-                for name, values in (each.batch.fields or {}).items()
-            }
-            for each in found
-        ]
-
-    for pair in pairs:
-        assert fields_of(pair) == [fields_of([part])[0] for part in pair]
-    assert len(orders) > 1
-    assert any(all("status" in each for each in fields_of(pair)) for pair in pairs)
+    assert_read_as_if_alone(parts, Columns())
+    assert len({(*each.footer.parquet.column_names,) for each in packs}) > 1
 
 
 def test_packs_with_the_same_columns_are_decoded_as_one_table(pack):

@@ -13,7 +13,6 @@ from fakes.rigs.pack_files import opened, rows_read, written
 from loki_py.base.encoding.checksum import crc32c
 from loki_py.chunks.pack import schema as pack_schema
 from loki_py.chunks.sorting import sort_and_deduplicate
-from loki_py.logql.stages.promoted import parse_lines
 
 AT = 1_767_225_600_123_456_789
 ROWS = [
@@ -85,18 +84,17 @@ def test_metadata_column_with_a_colliding_name_gets_a_suffix(tmp_path):
     assert found.fetchall() == [("x", "1", "2", "3", "4")]
 
 
-def test_promoted_fields_do_not_collide_with_metadata_names(tmp_path):
+def test_pack_with_shapes_has_its_lines_untouched(tmp_path):
     rng = random.Random(1)
     lines = [f"status={200 + n % 3} id={rng.getrandbits(256):x}" for n in range(900)]
     rows = [({"app": "a"}, AT + n, x, {"status": "x"}) for n, x in enumerate(lines)]
     path = tmp_path / "pack.parquet"
-    path.write_bytes(written(batch_of(rows), parser=parse_lines)[0])
+    path.write_bytes(written(batch_of(rows))[0])
 
-    found = duckdb.sql(
-        f"SELECT status, _loki_field_0, count(*) FROM '{path}' GROUP BY ALL ORDER BY 2"
-    )
+    found = duckdb.sql(f"SELECT status, line FROM '{path}'")
 
-    assert found.fetchall() == [("x", str(code), 300) for code in (200, 201, 202)]
+    assert found.fetchall() == [("x", line) for line in lines]
+    assert opened(path.read_bytes()).footer.shapes
 
 
 def field_ids_of(path):
@@ -113,7 +111,7 @@ def test_field_ids_are_stable_across_packs(tmp_path):
     for metadata in ({"status": "1"}, {"Status": "1", "a": "2", "status": "3"}):
         path = tmp_path / f"{len(ids)}.parquet"
         batch = batch_of([({"app": "a"}, 1, "x", metadata)])
-        path.write_bytes(written(batch, has_rest=True, parser=parse_lines)[0])
+        path.write_bytes(written(batch, has_rest=True)[0])
         ids.append(field_ids_of(path))
 
     assert ids[0] == [
@@ -123,8 +121,7 @@ def test_field_ids_are_stable_across_packs(tmp_path):
             (name, 1000 + crc32c(name.encode()) % 1_999_999_000)
             for name in ("detected_level", "level", "status")
         ),
-        *(("metadata", 9), ("key", 10), ("value", 11), ("_loki_unparsed", 100)),
-        *((f"_loki_field_{n}", 101 + n) for n in range(8)),
+        *(("metadata", 9), ("key", 10), ("value", 11)),
     ]
     assert dict(ids[1])["status_"] == dict(ids[0])["status"] != dict(ids[1])["Status"]
 

@@ -10,6 +10,7 @@ from loki_py.chunks.pack.reader import Pack, row_read
 from loki_py.chunks.pack.writer import PackWriter
 from loki_py.chunks.sorting import sort_and_deduplicate
 from loki_py.scan.spec import Columns
+from loki_py.shaping.shaper import masked_lines_of
 
 A, B = {"app": "a"}, {"app": "b"}
 
@@ -19,6 +20,7 @@ def written(*batches, names=None, **options):
     sink = io.BytesIO()
     every = dict.fromkeys(name for batch in batches for name in batch.metadata)
     options.setdefault("has_rest", any(b.metadata_rest is not None for b in batches))
+    options.setdefault("shaper", masked_lines_of)
     writer = PackWriter(
         sink,
         tenant="t",

@@ -110,7 +110,7 @@ def test_undeclared_stage_reads_all_columns_and_takes_no_shortcut():
 
     assert leaf.scan.columns.line
     assert leaf.scan.columns.metadata is None
-    assert leaf.scan.fields is None
+    assert not leaf.scan.shapes.replaces_lines
     assert leaf.evaluator.shortcuts.from_rollups is None
     assert leaf.evaluator.shortcuts.from_times is None
 

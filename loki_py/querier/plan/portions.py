@@ -1,0 +1,148 @@
+"""Plan the packs of a scan that may stop early, in portions of growing size."""
+
+import math
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import cached_property, partial
+
+import numpy as np
+import numpy.typing as npt
+
+from loki_py.base.runtime.checkpoints import checkpoint
+from loki_py.model.batch import Rows
+from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups
+from loki_py.querier.plan.shapes import Left, ShapeStep, decided_together
+from loki_py.querier.plan.tasks import ScanTask, UnsplitRows
+from loki_py.scan.spec import ReadStats
+
+LEADING_GROWTH = 8
+"""Each portion aims for at least this many times the rows of the previous one."""
+
+SEARCH_SHARE = 1 / 16
+RARE_SHARE = 1 / 4
+FREQUENT_SHARE = 1 / 2
+"""A pack is sifted by its shapes once its next portion has this share of its lines: for
+a search, for another filter with rare matches, and for a parser with frequent ones."""
+
+SIFTED_BYTES_MIN = 2 << 20
+"""Reading fewer bytes of lines costs less than sifting them."""
+
+RARE_RATIO = 256
+"""Matches are rare if the scan expects to need this many rows for each. More frequent
+ones are in every row group, unless they are those of a search."""
+
+
+@dataclass
+class Portions:
+    """Splits off the rows of a pack that come first in the scan's order. Blocking.
+
+    Attributes:
+        task_bytes: the target line bytes of a task; half of it in the first portion.
+        searches: whether lines must contain some text.
+    """
+
+    packs: Sequence[PackFragment]
+    task_of: Callable[[RowGroups], ScanTask]
+    shapes: ShapeStep | None
+    newest_first: bool
+    task_bytes: int
+    limit: int
+    searches: bool
+    _rows_needed: int = 0
+
+    def unsplit(self, groups: RowGroups, stats: ReadStats) -> list[UnsplitRows]:
+        """Return the rows of a pack that was opened, possibly ahead of the scan."""
+        is_likely_read = self._are_rare or (groups.waits and self.searches)
+        rows_count = max(self._rows_needed, self.limit)
+        sifted = self._sifted(groups, rows_count, stats) if is_likely_read else None
+        return self._unsplit(sifted or groups, 0, is_sifted=sifted is not None)
+
+    @property
+    def _are_rare(self) -> bool:
+        return self._rows_needed >= RARE_RATIO * self.limit
+
+    def _unsplit(
+        self, groups: RowGroups | None, rows_min: int, *, is_sifted: bool
+    ) -> list[UnsplitRows]:
+        if groups is None or not groups.rows:
+            return []
+        split = partial(self._split, groups, rows_min, is_sifted=is_sifted)
+        return [UnsplitRows(groups, split, rows_min)]
+
+    def _split(
+        self,
+        groups: RowGroups,
+        rows_min: int,
+        rows_count: int,
+        stats: ReadStats,
+        *,
+        is_sifted: bool,
+    ) -> Sequence[ScanTask | UnsplitRows]:
+        self._rows_needed = max(self._rows_needed, rows_count)
+        rows_count = max(rows_count, rows_min, 1)
+        if not is_sifted and (sifted := self._sifted(groups, rows_count, stats)):
+            if not sifted.rows:
+                return []
+            groups = sifted
+            is_sifted = True
+        leading, rest = self._leading(groups, rows_count)
+        size_bytes = self.task_bytes if rows_min else self.task_bytes // 2
+        tasks = [*map(self.task_of, leading.split(size_bytes))]
+        if self.newest_first:
+            tasks.reverse()  # with equal timestamps, the last row comes first
+        rows_min = LEADING_GROWTH * rows_count
+        return [*tasks, *self._unsplit(rest, rows_min, is_sifted=is_sifted)]
+
+    def _leading(
+        self, groups: RowGroups, rows_count: int
+    ) -> tuple[RowGroups, RowGroups | None]:
+        own_count = math.ceil(rows_count * self._share_of(groups))
+        return groups.split_leading(own_count, newest_first=self.newest_first)
+
+    def _sifted(
+        self, groups: RowGroups, rows_count: int, stats: ReadStats
+    ) -> RowGroups | None:
+        """Return the rows that may match; None if sifting them does not pay yet."""
+        step = self.shapes
+        if step is None or not (groups.rows and groups.rows.footer.shapes):
+            return None
+        if is_selective := self.searches or self._are_rare:
+            share = SEARCH_SHARE if self.searches else RARE_SHARE
+            bytes_min = SIFTED_BYTES_MIN
+        else:
+            share = FREQUENT_SHARE
+            bytes_min = 2 * SIFTED_BYTES_MIN  # only the parsing is saved
+        if groups.line_bytes_max < bytes_min:
+            return None
+        leading, _ = self._leading(groups, rows_count)
+        if leading.line_bytes_max < share * groups.line_bytes_max:
+            return None
+        if not (is_selective or step.query.parses(replaces_lines=False)):
+            return None
+        parts = step.divided(groups)
+        shaped_bytes = sum(part.groups.line_bytes_max for part in parts)
+        if shaped_bytes <= SIFTED_BYTES_MIN:
+            return groups
+        left: Left = {}
+        for some in decided_together(parts):
+            checkpoint()
+            left |= step.sifted(some, stats)
+        [sifted] = step.by_pack(left)
+        return sifted
+
+    @cached_property
+    def _rates(self) -> tuple[Rows, Rows, npt.NDArray[np.float64], dict[str, int]]:
+        """Each pack's time bounds and rows per nanosecond, and its position by key."""
+        low, high, rows = np.array(
+            [(p.min_ns, p.max_ns, p.rows_max) for p in self.packs]
+        ).T
+        rates = rows / (high.astype(np.float64) - low + 1).clip(min=1)
+        return low, high, rates, {pack.origin: at for at, pack in enumerate(self.packs)}
+
+    def _share_of(self, groups: RowGroups) -> float:
+        """Return a pack's share of the rows that all packs have in the middle of it."""
+        low, high, rates, positions = self._rates
+        own = positions[groups.origin]
+        middle_ns = (int(low[own]) + int(high[own])) // 2
+        total = rates[(low <= middle_ns) & (middle_ns <= high)].sum()
+        return float(rates[own] / max(total, rates[own]))
