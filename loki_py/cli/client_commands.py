@@ -92,6 +92,10 @@ def compact(
     closed: Annotated[
         bool, option("Also merge days that are not over yet.", "--closed")
     ] = False,
+    upgrade: Annotated[
+        bool,
+        option("Also rewrite packs of earlier releases, with shapes.", "--upgrade"),
+    ] = False,
     dry_run: Annotated[
         bool, option("Only list what would be removed, and why.", "--dry-run")
     ] = False,
@@ -110,7 +114,8 @@ def compact(
     client = connection.client()
     if confirm:
         client.post("/compactor/confirm", b"", {})
-    params = [("closed", "true")] if closed else []
+    switches = {"closed": closed, "upgrade": upgrade}
+    params = [(name, "true") for name, is_on in switches.items() if is_on]
     # A dry run has its own route, because an older server would ignore a dry-run
     # parameter and really delete objects.
     path = "/compactor/plan" if dry_run else "/compactor/run"

@@ -3,21 +3,25 @@
 Blocking; they run in the merge process, since large index files take much memory.
 """
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple
 
 import numpy as np
 
 from loki_py.base.runtime.clock import new_ulid
+from loki_py.chunks.pack import shape_writer
 from loki_py.compaction.catalog import FileSummary, folder_of
 from loki_py.compaction.plan import stored_of
+from loki_py.compaction.rewrite import FETCH_THREADS
 from loki_py.compaction.workspace import Workspace
-from loki_py.errors import CorruptData, UnknownVersion
-from loki_py.index.files import decode_index_file, encode_index_file
+from loki_py.errors import CorruptData, ObjectNotFound, UnknownVersion
+from loki_py.index.files import PackRef, decode_index_file, encode_index_file
 from loki_py.model.object_keys import ObjectKey
 from loki_py.model.tombstones import Tombstones
 from loki_py.storage.confirmed import read_listed
 from loki_py.storage.inventory import keys_of, problem_of, read_entry
+from loki_py.storage.packs import open_pack
 
 
 class ListedIndex(NamedTuple):
@@ -121,3 +125,21 @@ def is_still_expired(
         if ((start_ns <= runs.max_ns) & (start_ns < then_ns[runs.stream])).any():
             return False
     return True
+
+
+def lack_shapes(space: Workspace, packs: Sequence[PackRef]) -> dict[str, bool]:
+    """Return by key whether rewriting each pack may give it shapes.
+
+    Raises: Unavailable.
+    """
+
+    def lacks_shapes(ref: PackRef) -> bool:
+        try:
+            footer = open_pack(space.store, ref).footer
+        except (CorruptData, ObjectNotFound):
+            return True  # so that its merge reports the damage
+        return not footer.knows_shapes and footer.rows >= shape_writer.ROWS_MIN
+
+    with ThreadPoolExecutor(FETCH_THREADS, "merge") as pool:
+        found = zip(packs, pool.map(lacks_shapes, packs), strict=True)
+        return {ref.key: lacks for ref, lacks in found}

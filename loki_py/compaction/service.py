@@ -153,12 +153,15 @@ class Compactor:
             for key, problem in own.set_aside().items()
         ]
 
-    async def run(self, *, closed: bool = False) -> Sequence[DayReport]:
+    async def run(
+        self, *, closed: bool = False, upgrades: bool = False
+    ) -> Sequence[DayReport]:
         """Run a manual round now; return reports of what was done.
 
         Raises: Unavailable if the object store cannot be listed.
         """
-        return await self._run_exclusively(lambda: self._round(Round(True, closed)))
+        kind = Round(True, closed, upgrades=upgrades)
+        return await self._run_exclusively(lambda: self._round(kind))
 
     async def run_scheduled(self) -> Sequence[DayReport]:
         """Run one scheduled (not manual) round."""
@@ -169,13 +172,13 @@ class Compactor:
         return await self._run_exclusively(lambda: self._round(kind()))
 
     async def preview(
-        self, *, closed: bool = False
+        self, *, closed: bool = False, upgrades: bool = False
     ) -> tuple[list[PlannedAction], list[DayReport]]:
         """Return what `run` would remove, and reports of tenants whose preview failed.
 
         Raises: Unavailable.
         """
-        kind = Round(True, closed)
+        kind = Round(True, closed, upgrades=upgrades)
         await self._identify()
 
         async def work() -> tuple[list[PlannedAction], list[DayReport]]:

@@ -28,7 +28,12 @@ from loki_py.compaction.catalog import (
 )
 from loki_py.compaction.cleaning import Cleaner
 from loki_py.compaction.conflicts import find_conflicts
-from loki_py.compaction.index_jobs import ListedIndex, index_pack, summarize
+from loki_py.compaction.index_jobs import (
+    ListedIndex,
+    index_pack,
+    lack_shapes,
+    summarize,
+)
 from loki_py.compaction.merging import MergeJob, drop_files, merge_files
 from loki_py.compaction.policy import AgeClock, CompactionPolicy
 from loki_py.compaction.process import JobRunner
@@ -130,11 +135,13 @@ class Round:
         closed: treat all days as closed, including today.
         until_ns: from this monotonic time on, a tenant that has had a large merge in
             this round leaves its other large merges to the next; None for no limit.
+        upgrades: also rewrite the packs that were written without shapes.
     """
 
     is_manual: bool = False
     closed: bool = False
     until_ns: int | None = None
+    upgrades: bool = False
 
     def scheduled(self, due: Due) -> Due:
         """Return the due tombstones that this round applies."""
@@ -172,6 +179,8 @@ class TenantCompactor:
         # The results of `find_conflicts` that were last needed, by the files' keys.
         self._conflicts: dict[frozenset[str], dict[str, int]] = {}
         self._outdated: Collection[str] = ()
+        # While a round upgrades packs: the results of `lack_shapes`.
+        self._lacks_shapes: dict[str, bool] = {}
         self._scrubbed: tuple[Tombstones, int] | None = None
         self._merge_ages = AgeClock[str](tools.clock)
         self._pack_ages = AgeClock[str](tools.clock)
@@ -282,8 +291,13 @@ class TenantCompactor:
         removing = [file for file in others if self._has_untried_removals(file, due)]
         old = [f for f in readable if not pack_keys_of([f]).isdisjoint(self._outdated)]
         upgraded = [f for f in reversed(old) if f in others and f not in removing]
-        groups += (Group.alone(f, live) for f in (*removing, *upgraded[:UPGRADES_MAX]))
-        outdated = pack_keys_of(old)
+        shapeless = self._without_shapes(readable if kind.upgrades else ())
+        reshaped = [f for f in others if not pack_keys_of([f]).isdisjoint(shapeless)]
+        alone = {
+            f.key: f for f in (*removing, *upgraded[:UPGRADES_MAX], *reshaped[::-1])
+        }
+        groups += (Group.alone(file, live) for file in alone.values())
+        outdated = pack_keys_of(old) | shapeless
         return [
             MergeJob(self.tenant, each._replace(settled=each.settled - outdated), due)
             for each in groups
@@ -335,6 +349,15 @@ class TenantCompactor:
             closed_ns=None if kind.closed else tools.closed_ns,
             find_conflicts=conflicts_of,
         )
+
+    def _without_shapes(self, files: Sequence[FileSummary]) -> set[str]:
+        """Return the keys of the files' packs that an upgrade rewrites."""
+        packs = [pack for file in files for pack in file.packs]
+        known = self._lacks_shapes
+        if unknown := [pack for pack in packs if pack.key not in known]:
+            known |= self._tools.jobs.run(lack_shapes, unknown)
+        self._lacks_shapes = {pack.key: known[pack.key] for pack in packs}
+        return {pack.key for pack in packs if known[pack.key]}
 
     def _has_untried_removals(self, file: FileSummary, due: Due) -> bool:
         """Return whether a file has due tombstones that were not yet tried on it."""

@@ -25,19 +25,28 @@ Closed = Annotated[
     switch("closed", default=False),
     Query(description="`true`: also merge days that are not over yet. Default: false."),
 ]
+Upgrade = Annotated[
+    bool,
+    switch("upgrade", default=False),
+    Query(description="`true`: also rewrite packs that lack shapes. Default: false."),
+]
 
 
 @actions.api_route("/compactor/run", methods=GET_POST)
-async def run(compactor: TheCompactor, *, closed: Closed = False) -> EncodedResponse:
+async def run(
+    compactor: TheCompactor, *, closed: Closed = False, upgrade: Upgrade = False
+) -> EncodedResponse:
     """Run all compaction work that is due, and respond with a report when finished."""
-    days = [asdict(work) for work in await compactor.run(closed=closed)]
+    days = [*map(asdict, await compactor.run(closed=closed, upgrades=upgrade))]
     return json_response({"days": days, **_problems(compactor)})
 
 
 @actions.api_route("/compactor/plan", methods=GET_POST)
-async def plan(compactor: TheCompactor, *, closed: Closed = False) -> EncodedResponse:
+async def plan(
+    compactor: TheCompactor, *, closed: Closed = False, upgrade: Upgrade = False
+) -> EncodedResponse:
     """List the objects that a run would remove, and why; nothing is changed."""
-    planned, failed = await compactor.preview(closed=closed)
+    planned, failed = await compactor.preview(closed=closed, upgrades=upgrade)
     objects, days = [asdict(each) for each in planned], [asdict(w) for w in failed]
     return json_response({"objects": objects, "days": days, **_problems(compactor)})
 
