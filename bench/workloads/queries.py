@@ -118,9 +118,11 @@ class _Scope:
         if not style:
             self._selector, self._streams = '{cluster=~".+"}', ANY
             return
-        name, value = "namespace", workload.namespaces[style]
+        name = "namespace"
+        value = workload.namespaces[style]
         if service is not None:
-            name, value = "service_name", workload.services_of(style)[service].name
+            name = "service_name"
+            value = workload.services_of(style)[service].name
         self._selector, self._streams = f'{{{name}="{value}"}}', pl.col(name) == value
 
     def by(self, *fields: str) -> dict[str, str]:

@@ -31,7 +31,7 @@ GAP_NS_MAX = NS_PER_S
 SAMPLED_LINES = 5_000
 SHORT_ID_CHARACTERS = 12
 FIELD_VALUES_MAX = 50
-"""The maximum number of distinct values in the JSON field that queries group by."""
+"""The maximum number of distinct values in a field that queries group by."""
 STATUS_KEY = r'"([\w.]*(?:status|code)\w*)": ?[1-5][0-9][0-9][,}]'
 DURATION_KEY = r'"([\w.]*(?:took|duration|latency|elapsed)\w*)": ?[0-9]+[,}]'
 """How the keys of a JSON line's status and duration are recognized."""
@@ -39,7 +39,6 @@ INSIGHT_NS = 4 * HOUR_NS
 NUMBER = r"\b(?P<n>[0-9]{2,3})\b"
 BRACKETED = r"\[(?P<n>[A-Za-z]+)\]"
 SECOND_WORD = "<_> <n> <_>"
-SERIES_MAX = 500
 LABEL_NAME = "[a-z]+(_[a-z]+)*"
 ALL = '{service_name=~".+"}'
 SERVICE = pl.col("service_name")
@@ -141,7 +140,8 @@ class RealLogs:
 
     def _limited(self) -> Iterator[Query]:
         common, rare = self._word(0.2), self._word(0.002)
-        has_common, every = LINE.str.contains(common), pl.lit(True)
+        has_common = LINE.str.contains(common)
+        every = pl.lit(True)
         for name, stages, twin, where in (
             ("newest_of_all", "", "", every),
             ("newest_parsed", ANY_FORMAT, "", every),
@@ -155,7 +155,8 @@ class RealLogs:
         yield self._search("rare_word", "|=", rare, f'~"{rare}"')
 
     def _search(self, name: str, operator: str, text: str, twin: str) -> Query:
-        logql, where = f'{ALL} {operator} "{text}"', LINE.str.contains(text)
+        logql = f'{ALL} {operator} "{text}"'
+        where = LINE.str.contains(text)
         return Query.over(self, name, logql, Lines(), where, logsql=f"{ALL} {twin}")
 
     def _searches(self) -> Iterator[Query]:
@@ -218,7 +219,7 @@ class RealLogs:
             ("pattern", f"pattern `{SECOND_WORD}`", f"extract `{SECOND_WORD}`"),
         ):
             values = self._frame.filter(service_name=busiest)[column]
-            if column == "regexp" or values.n_unique() <= SERIES_MAX:
+            if column == "regexp" or values.n_unique() <= FIELD_VALUES_MAX:
                 yield Query.over(
                     self, f"count_by_{column}",
                     f"sum by (n) (count_over_time({selector} | {stage} [{step_s}s]))",

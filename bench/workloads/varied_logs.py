@@ -23,7 +23,9 @@ from bench.workloads.reference import Lines, Samples
 PODS = 3
 LINE_BYTES = 230
 FRAME_ROWS = 100_000
-WORDS, AGENTS, OPTIONAL_KEYS = 20_000, 800, 40
+WORDS = 20_000
+AGENTS = 800
+OPTIONAL_KEYS = 40
 RARE_RANK = 3_000
 ALL = '{service_name=~".+"}'
 REQUEST = r'"(?P<method>\w+) \S+ HTTP/1.1" (?P<status>\d+) (?P<took_ms>\d+)'
@@ -100,7 +102,8 @@ class VariedLogs:
     def __init__(
         self, *, seed: int, megabytes: float, start_ns: int, span_ns: int
     ) -> None:
-        self.start_ns, self.end_ns = start_ns, start_ns + span_ns
+        self.start_ns = start_ns
+        self.end_ns = start_ns + span_ns
         self._requests = _Requests(seed)
         self.streams = [
             {"service_name": service, "pod": f"{service}-{pod}"}
@@ -116,7 +119,8 @@ class VariedLogs:
 
     def _frame(self, first: int) -> pl.DataFrame:
         rows = np.arange(first, min(first + FRAME_ROWS, self._rows))
-        rng, formats = self._requests.rng, [*self._requests.formats().values()]
+        rng = self._requests.rng
+        formats = [*self._requests.formats().values()]
         rng.seed(f"{self._seed} {first}")
         stream = rng.choices(range(len(self.streams)), k=len(rows))
         requests = [self._requests.drawn() for _ in rows]
@@ -133,13 +137,15 @@ class VariedLogs:
         return [*self._searches(), *self._fields()]
 
     def _searches(self) -> Iterator[Query]:
-        common, rare = self._requests.words[5], self._requests.words[RARE_RANK]
+        common = self._requests.words[5]
+        rare = self._requests.words[RARE_RANK]
         for name, operator, text, kind in (
             ("newest_with_word", "|=", common, "limit"),
             ("rare_word", "|=", rare, "scan"),
             ("word_in_any_case", "|~", f"(?i){rare}", "scan"),
         ):
-            logql, where = f'{ALL} {operator} "{text}"', LINE.str.contains(text)
+            logql = f'{ALL} {operator} "{text}"'
+            where = LINE.str.contains(text)
             yield Query.over(self, name, logql, Lines(), where, kind=kind)
         yield Query.over(
             self, "count_of_word",
