@@ -106,11 +106,11 @@ def count(api, query, start=START_NS):
 
 
 @pytest.mark.parametrize(
-    ("kind", "seed", "shape"),
+    ("kind", "seed", "style"),
     [*zip(KINDS, (1, 3, 2), ("logfmt", "nested", "nested"), strict=True)],
 )
-def test_cause_of_an_incident_ranks_first(api, kind, seed, shape):
-    scenario = scenario_of(kind, shape=shape, seed=seed, **SIZE)
+def test_cause_of_an_incident_ranks_first(api, kind, seed, style):
+    scenario = scenario_of(kind, style=style, seed=seed, **SIZE)
     push_all(api, scenario.workload)
     start = scenario.incident.start_ns
 

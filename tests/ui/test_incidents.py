@@ -21,7 +21,7 @@ def store():
 
 
 @pytest.mark.parametrize(
-    ("kind", "shape", "seed"),
+    ("kind", "style", "seed"),
     [
         pytest.param("exception", "logfmt", 4, marks=pytest.mark.nightly),
         pytest.param("pod", "plain", 5, marks=pytest.mark.nightly),
@@ -29,10 +29,10 @@ def store():
     ],
 )
 def test_cause_of_an_incident_is_on_screen_within_three_clicks(
-    open_page, store, kind, shape, seed
+    open_page, store, kind, style, seed
 ):
     scenario, hour = push_incident(
-        store, kind, megabytes=6, tenant=kind, shape=shape, seed=seed
+        store, kind, megabytes=6, tenant=kind, style=style, seed=seed
     )
     page = open_page(tenant=kind, **hour)
 
