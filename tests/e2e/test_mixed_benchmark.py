@@ -91,6 +91,16 @@ def test_every_benchmark_query_is_correct_on_hot_and_compacted_data():
     assert written == {"json", "otlp"}
 
 
+@pytest.mark.nightly
+def test_every_query_on_varied_logs_is_correct():
+    records = run(
+        "--varied", "--megabytes=3", "--flushes=2", "--states=flushed", "--no-otlp"
+    )
+
+    names = {r["name"] for r in records if r.get("measured") == "query"}
+    assert names > {"word_in_any_case", "count_by_pattern", "max_of_irregular"}
+
+
 def test_queries_generated_from_a_log_file_return_correct_results(tmp_path):
     workload, path = Workload(), tmp_path / "logs.jsonl.xz"
     rows = entries().select("stream", "timestamp_ns", "line", "trace_id").iter_rows()

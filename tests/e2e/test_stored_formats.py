@@ -10,6 +10,7 @@ import pytest
 from fakes.archives import extract
 from fakes.http_receiver import HttpReceiver
 from fakes.moved_clock import MovedClock
+from fakes.rigs.pack_files import opened
 from fakes.waiting import until
 from harness import Api, Server
 from stored import ARCHIVES, NS_PER_S
@@ -101,6 +102,27 @@ def test_lines_and_delete_requests_are_the_same_before_and_after_compaction(
             requests = delete_requests(server, "shop")
     assert [request["status"] for request in requests] == ["processed"] * 2
     assert [pack for pack in old_packs if pack.exists()] == []
+
+
+@pytest.mark.parametrize("release", ["fefeb418"])
+def test_upgrade_gives_merged_packs_shapes_and_keeps_the_responses(stored):
+    recorded = json.loads((stored / "recorded.json").read_text(encoding="utf-8"))
+    old_packs = {*stored.glob("data/chunks/shop/packs/*/*")}
+    with HttpReceiver() as receiver:
+        settings = settings_of(stored, receiver.port) | {"ingester.hot_tier_size": "0B"}
+        server = Server(settings, directory=stored)
+        server.prefix = MovedClock(stored, WRITTEN_NS + 60 * NS_PER_S).prefix
+        with server:
+            server.start()
+            command = [PROGRAM, "compact", "--upgrade", f"--addr={server.url}"]
+
+            printed = [subprocess.check_output(command) for _ in range(2)]
+
+            assert responses_of(server) == recorded["responses"]
+    new_packs = {*stored.glob("data/chunks/shop/packs/*/*")} - old_packs
+    assert any("_loki_field_0" in pq.read_schema(pack).names for pack in old_packs)
+    assert any(opened(pack.read_bytes()).footer.shapes for pack in new_packs)
+    assert [bool(each) for each in printed] == [True, False]
 
 
 def test_rules_and_alerts_are_restored_and_queued_samples_are_sent(stored):

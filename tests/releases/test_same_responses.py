@@ -5,6 +5,7 @@ import time
 from contextlib import contextmanager
 
 import pytest
+from e2e.harness import Api
 from fakes.releases import prefix_of
 from releases.differences import CORRECTIONS, ORACLE
 from releases.mixture import transcript
@@ -66,3 +67,25 @@ def test_mixture_gets_the_responses_of_the_oracle(form, oracle, tmp_path):
             print(f"{name} {asked}\n  oracle: {before}\n  now:    {found}")  # noqa: T201
     assert differing == []
     assert all(found[0] == 0 for name, _, found in new if name == "command")
+
+
+def test_oracle_reads_the_packs_of_this_program(oracle):
+    start_ns = time.time_ns() - HOUR_NS // 2
+    entries = [(start_ns + n, f"status={n % 4}") for n in range(1_000)]
+    query = 'sum(count_over_time({app="a"} | logfmt | status=1 [1h]))'
+    with Server(SETTINGS) as server:
+        server.start()
+        with Api(server.port, "t") as api:
+            api.push([({"app": "a"}, entries)])
+            api.flush()
+        found = []
+
+        for prefix in ((), oracle):
+            server.prefix = prefix
+            server.restart()
+            with Api(server.port, "t") as api:
+                data = api.get("/loki/api/v1/query", query=query).data()
+            replaced = data["stats"]["skipped"]["lines"]["promoted"]
+            found.append((data["result"][0]["value"][1], replaced))
+
+    assert found == [("250", 1_000), ("250", 0)]
