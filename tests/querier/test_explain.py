@@ -77,7 +77,7 @@ async def test_plan_shows_the_rows_that_shapes_rule_out(stats_for):
     stats = await stats_for('sum(rate({app="a0"} |= "odd=1" [1m]))')
 
     assert pruned_by(stats["plan"][0])["shapes"] == 50
-    assert stats["skipped"]["lines"]["otherShapes"] == 50
+    assert stats["skipped"]["lines"]["withoutText"] == 50
 
 
 async def test_plan_of_a_repeated_query_shows_result_cache_hits(stats_for):

@@ -47,6 +47,7 @@ EXPECTED = {
     "response with a warning",
     "push without a clear outcome",
     "query abandoned",
+    "rows sifted by shapes",
     "request lost with its worker",
     "restricted responses compared",
     "factor raised",

@@ -60,7 +60,6 @@ OPTIMIZATIONS = {
     "searched blocks": ("skipped", "blocks", "searched"),
     "rollups": ("skipped", "lines", "summedUp"),
     "lines replaced by shapes": ("skipped", "lines", "promoted"),
-    "rows sifted by shapes": ("skipped", "lines", "otherShapes"),
     "metadata first": ("skipped", "lines", "otherMetadata"),
     "timestamps only": ("skipped", "units", "timesOnly"),
     "early end at the limit": ("skipped", "units", "limitReached"),
@@ -429,6 +428,9 @@ def _note_optimizations(world: World, stats: dict) -> None:
     for name, path in OPTIMIZATIONS.items():
         value = stats
         for key in path:
-            value = value.get(key)
+            value = value[key]
         if value:
             world.reach(f"optimization: {name}")
+    skipped = stats["skipped"]
+    if skipped["lines"]["withoutText"] and not skipped["rowGroups"]["withoutText"]:
+        world.reach("rows sifted by shapes")

@@ -73,10 +73,9 @@ _SKIPPED = {
         "withoutText": ("groups_without", "Ruled out by their Bloom filters."),
     },
     "lines": {
-        "withoutText": ("rows_without", "In these row groups, of matching streams."),
+        "withoutText": ("rows_without", "In these row groups, or ruled out by shapes."),
         "summedUp": ("rows_summed", "Not read: the rollups of packs counted them."),
         "promoted": ("rows_promoted", "Their shapes were evaluated in their place."),
-        "otherShapes": ("rows_sifted", "Their shapes cannot match. Absent if 0."),
         "otherMetadata": ("rows_filtered", "Not read: their metadata does not match."),
     },
 }
@@ -158,8 +157,7 @@ def _skipped_of(skipped: Skipped, read: ReadStats) -> dict[str, dict[str, int]]:
         }
         for kind, keys in _SKIPPED.items()
     }
-    if not read.rows_sifted:
-        del counts["lines"]["otherShapes"]
+    counts["lines"]["withoutText"] += read.rows_sifted
     return counts
 
 
