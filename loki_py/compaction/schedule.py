@@ -187,11 +187,16 @@ def _for_conflict(
     waits until the other files have grown, or the large one is `closed_ns` old.
     """
     *others, large = sorted(group.files, key=lambda file: file.weight_bytes)
-    if large.weight_bytes < TINY_PACK_SHARE * group.pack_bytes:
+    bytes_min = TINY_PACK_SHARE * group.pack_bytes
+    if large.weight_bytes < bytes_min:
         yield group
         return
     share = 1.0
-    if large.oldest_ns < start_ns <= large.newest_ns < max(f.newest_ns for f in others):
+    newest_ns = max(file.newest_ns for file in group.files)
+    # A new flush may be heavier than the file that it continues.
+    continued = others[-1] if large.oldest_ns >= start_ns else large
+    is_continued = continued.oldest_ns < start_ns <= continued.newest_ns < newest_ns
+    if is_continued and continued.weight_bytes >= bytes_min:
         cuts_ns = sorted([*group.cuts_ns, start_ns])
         group = group._replace(cuts_ns=(*cuts_ns,), has_tail=True)
         share = windows.share_in(large, start_ns, large.newest_ns + 1)
