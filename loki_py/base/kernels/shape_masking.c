@@ -92,7 +92,7 @@ struct column {
     u32 name, name_size, word, word_size;
     u32 value_bytes; /* of its distinct values; NONE if they were not all collected */
     u32 values;
-    v128_t seen; /* bit n of byte i: a value has the byte 16 * n + i */
+    v128_t seen; /* for `among`: the ASCII bytes of its values */
 };
 
 struct masking {
@@ -216,9 +216,8 @@ static u8 *write_shape(u32 code, u8 *to, u32 *start) {
 }
 
 static inline const u8 *first_unseen(v128_t seen, struct span value) {
-    v128_t bit = wasm_u8x16_const(1, 2, 4, 8, 16, 32, 64, 128, 0, 0, 0, 0, 0, 0, 0, 0);
     for (const u8 *at = value.at; at < value.end; at += STEP) {
-        u32 found = bits_of(wasm_i8x16_eq(by_halves(at, seen, bit), all(0)));
+        u32 found = bits_of(wasm_i8x16_eq(among(at, seen), all(0)));
         if (found)
             return at + __builtin_ctz(found);
     }

@@ -92,7 +92,7 @@ static void prepare_automaton(void) {
 
 /* Tables for `by_halves`: which ASCII bytes may be at offset n of a match. The positions at which
  * a match starts take turns at the eight bits. */
-static union { v128_t all; u8 of[STEP]; } lower[LOOKAHEAD], upper[LOOKAHEAD];
+static union table { v128_t all; u8 of[STEP]; } lower[LOOKAHEAD], upper[LOOKAHEAD];
 
 static void prepare_lookahead(void) {
     __builtin_memset(lower, 0, sizeof lower);
@@ -138,15 +138,35 @@ static struct passage passage_of(struct alphabet alphabet) {
     return p;
 }
 
+/* For `among`: the ASCII bytes that may follow a variable in which a match starts. */
+static union table followers;
+
+static void prepare_passages(void) {
+    positions idle = NOWHERE;
+    bool may_hold_match = false;
+    for (u32 i = 0; i < m.alphabets; i++) {
+        m.passage[i] = passage_of(m.rule.alphabet[i]);
+        idle |= m.passage[i].idle;
+        may_hold_match |= m.passage[i].may_hold_match;
+    }
+    followers.all = all(0);
+    for (u32 byte = 0; byte < 0x80; byte++)
+        if (may_hold_match || some(idle & a.may[byte]))
+            followers.of[byte % 16] |= 1 << byte / 16;
+}
+
 /* ---- One text. */
 
 static inline const struct passage *passage_at(u32 text, const u8 *mark) {
     return &m.passage[alphabet_at(&m.rule, text, mark)];
 }
 
+static inline v128_t beyond_ascii(const u8 *at) {
+    return wasm_i8x16_lt(wasm_v128_load(at), all(0));
+}
+
 static inline v128_t may_be_nth(const u8 *at, u32 n) {
-    v128_t beyond_ascii = wasm_i8x16_lt(wasm_v128_load(at + n), all(0));
-    return by_halves(at + n, lower[n].all, upper[n].all) | beyond_ascii;
+    return by_halves(at + n, lower[n].all, upper[n].all) | beyond_ascii(at + n);
 }
 
 static inline bool may_start(u32 text, const u8 *at) {
@@ -161,7 +181,9 @@ static inline const u8 *next_start(u32 text, const u8 *at, const u8 *end) {
     for (; at < end; at += STEP) {
         v128_t bytes = wasm_v128_load(at), ascii = by_halves(at, lower[0].all, upper[0].all);
         ascii &= may_be_nth(at, 1) & may_be_nth(at, 2);
-        u32 found = bits_of(wasm_i8x16_ne(ascii, all(0)) | wasm_u8x16_ge(bytes, all(0xC0)));
+        v128_t follows = among(at + MARK_BYTES, followers.all) | beyond_ascii(at + MARK_BYTES);
+        v128_t others = wasm_u8x16_ge(bytes, all(0xC0)) & (follows | ~equal(at, all(MARK)));
+        u32 found = bits_of(wasm_i8x16_ne(ascii | others, all(0)));
         for (; found && at + __builtin_ctz(found) < end; found &= found - 1)
             if (may_start(text, at + __builtin_ctz(found)))
                 return at + __builtin_ctz(found);
@@ -244,8 +266,7 @@ KERNEL(doubt_matches, struct matching)(struct matching *given) {
     begin_rule(&m.rule);
     prepare_automaton();
     prepare_lookahead();
-    for (u32 i = 0; i < m.alphabets; i++)
-        m.passage[i] = passage_of(m.rule.alphabet[i]);
+    prepare_passages();
     u8 *to = m.sample;
     m.offset[0] = 0;
     for (u32 text = 0; text < m.rule.shapes.texts.count; m.offset[++text] = to - m.sample) {

@@ -74,6 +74,12 @@ static inline v128_t by_halves(const u8 *at, v128_t lower, v128_t upper) {
         & wasm_i8x16_swizzle(upper, wasm_u8x16_shr(bytes, 4));
 }
 
+/* Not 0 for those of the next bytes that are in a set. Its byte i has bit n for 16 * n + i. */
+static inline v128_t among(const u8 *at, v128_t set) {
+    v128_t bit = wasm_u8x16_const(1, 2, 4, 8, 16, 32, 64, 128, 0, 0, 0, 0, 0, 0, 0, 0);
+    return by_halves(at, set, bit);
+}
+
 static inline u32 mixed(u32 hash, u32 more) {
     return (((u64)hash << 32 | more) ^ hash) * 0x9E3779B97F4A7C15u >> 32;
 }

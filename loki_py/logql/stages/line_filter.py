@@ -106,6 +106,8 @@ def _matching(parts: Sequence[PatternPart], shapes: Shapes) -> tuple[Doubts, Mas
 
 def _sampled(automaton: Automaton, test: Test, shapes: Shapes) -> tuple[Doubts, Mask]:
     doubts, samples = samples_of(shapes, automaton)
+    if not samples.str.len_bytes().max():  # compiling the test would be all its work
+        return doubts, np.zeros(len(samples), np.bool_)
     return doubts, test(samples)
 
 

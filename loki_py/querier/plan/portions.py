@@ -114,9 +114,10 @@ class Portions:
             bytes_min = 2 * SIFTED_BYTES_MIN  # only the parsing is saved
         if groups.line_bytes_max < bytes_min:
             return None
-        leading, _ = self._leading(groups, rows_count)
-        if leading.line_bytes_max < share * groups.line_bytes_max:
-            return None
+        if rows_count * self._share_of(groups) < share * groups.rows_max:
+            leading, _ = self._leading(groups, rows_count)  # whole row groups
+            if leading.line_bytes_max < share * groups.line_bytes_max:
+                return None
         if not (is_selective or step.query.parses(replaces_lines=False)):
             return None
         parts = step.divided(groups)
