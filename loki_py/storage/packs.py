@@ -7,14 +7,19 @@ from loki_py.chunks.pack.reader import Pack
 from loki_py.errors import TruncatedData
 from loki_py.index.files import PackRef
 from loki_py.storage.abc import ObjectStore
+from loki_py.storage.ranges import TAIL_BYTES
 
 
-def open_pack(store: ObjectStore, ref: PackRef) -> Pack:
+def open_pack(store: ObjectStore, ref: PackRef, *, ahead_bytes: int = 0) -> Pack:
     """Return the pack; only its footer is fetched.
+
+    Args:
+        ahead_bytes: how much more than the usual tail of the object to fetch and hold.
 
     Raises: CorruptData, ObjectNotFound, Unavailable.
     """
-    file = store.open_input(ref.key, ref.footer_bytes)
+    more_bytes = TAIL_BYTES + ahead_bytes if ahead_bytes else 0
+    file = store.open_input(ref.key, ref.footer_bytes + more_bytes)
     object_bytes = int(file.size())
     if object_bytes != ref.object_bytes:
         raise TruncatedData(

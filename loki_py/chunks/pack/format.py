@@ -2,7 +2,8 @@
 
 Format (docs/formats/pack.md, version 3), numbers little-endian:
 
-    pack      := "PAR1" row_group* partition* rollups* shapes* footer size:u32 "PAR1"
+    pack      := "PAR1" row_group* sections footer size:u32 "PAR1"
+    sections  := (partition* shapes* | shapes* partition*) rollups*
     footer    := Parquet's FileMetaData, whose last field (32767, binary) is `extension`
     extension := zstd(summary) packed_bytes:u32 summary_bytes:u32 crc:u32 magic:u8[8]
     summary   := properties_bytes:u32 ranges:u32 properties length:u32* crc:u32* copy

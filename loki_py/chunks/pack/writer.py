@@ -45,6 +45,9 @@ Metadata counts less because few queries read it.
 """
 
 # The first bytes of Parquet page headers. Page bodies start with zstd's magic instead.
+LATE_FILTERS_BYTES_MAX = 128 << 10
+"""Bloom filters up to this size follow the shapes; see `storage.ranges.TAIL_BYTES`."""
+
 _DATA_HEADER, _DICTIONARY_HEADER = b"\x15\x00", b"\x15\x04"
 
 
@@ -166,9 +169,7 @@ class PackWriter:
             }
         )
         properties = {
-            pack_format.KEY_FILTERS: self._write_filters(),
-            pack_format.KEY_ROLLUPS: self._write_rollups(),
-            pack_format.KEY_SHAPES: self._write_shapes(),
+            **self._write_sections(),
             # Releases up to 0.4.0 need this to open a pack.
             pack_format.KEY_FIELDS: json.dumps(
                 {"layouts": [], "row_groups": [None] * len(groups)}
@@ -227,6 +228,20 @@ class PackWriter:
                 "max_ns": max(int(part.timestamp_ns.max()) for part in parts),
             }
         )
+
+    def _write_sections(self) -> dict[str, str]:
+        """Write what follows the row groups; return its properties for the footer.
+
+        Readers get the end of a pack with the footer, so small sections come last.
+        """
+        sections = [
+            (pack_format.KEY_FILTERS, self._write_filters),
+            (pack_format.KEY_SHAPES, self._write_shapes),
+        ]
+        if sum(each.nbytes for each in self._filters) <= LATE_FILTERS_BYTES_MAX:
+            sections.reverse()
+        sections.append((pack_format.KEY_ROLLUPS, self._write_rollups))
+        return {key: write() for key, write in sections}
 
     def _write_filters(self) -> str:
         """Write the Bloom filters; return their location as JSON for the footer."""

@@ -1,7 +1,7 @@
 """Fragments of packs: first as chunks listed in the index, then as row groups."""
 
 from bisect import bisect
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
 from typing import Any, NamedTuple, Protocol, TypeVar
@@ -60,8 +60,17 @@ class PackReader(Protocol):
         """Return the packs' range digests; None if a footer has none or is damaged."""
         ...
 
-    def footers(self, refs: Sequence[PackRef], stats: ReadStats) -> list[PackFooter]:
-        """Return the footers of packs, which are fetched concurrently."""
+    def footers(
+        self,
+        refs: Sequence[PackRef],
+        stats: ReadStats,
+        ahead_bytes: Mapping[PackRef, int] = {},
+    ) -> list[PackFooter]:
+        """Return the footers of packs, which are fetched concurrently.
+
+        Args:
+            ahead_bytes: how much more of a pack's end the same request should get.
+        """
         ...
 
     def rollups(

@@ -200,9 +200,15 @@ class Planner:
     def _pack_tasks(self, packs: Sequence[PackFragment], stats: ReadStats) -> Planned:
         found = (self._tombstones.live(pack, stats) for pack in packs)
         live = [each for each in found if isinstance(each, PackFragment)]
-        if len(live) > 1:  # fetch them concurrently
-            live[0].scan.reader.footers([pack.ref for pack in live], stats)
+        if live and live[0].waits:  # fetch them concurrently
+            ahead_bytes = {pack.ref: self._ahead_bytes_of(pack) for pack in live}
+            live[0].scan.reader.footers([*ahead_bytes], stats, ahead_bytes)
         return self._row_tasks([pack.row_groups(stats) for pack in live], stats)
+
+    def _ahead_bytes_of(self, pack: PackFragment) -> int:
+        if self._leaf.stops_early and not self._portions.is_likely_sifted(pack):
+            return 0
+        return self._shapes.ahead_bytes_of(pack) if self._shapes else 0
 
     def _rollup_tasks(
         self,

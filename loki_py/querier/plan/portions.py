@@ -57,6 +57,10 @@ class Portions:
         sifted = self._sifted(groups, rows_count, stats) if is_likely_read else None
         return self._unsplit(sifted or groups, 0, is_sifted=sifted is not None)
 
+    def is_likely_sifted(self, pack: PackFragment) -> bool:
+        is_selective = self.searches or self._are_rare
+        return is_selective and pack.line_bytes >= SIFTED_BYTES_MIN
+
     @property
     def _are_rare(self) -> bool:
         return self._rows_needed >= RARE_RATIO * self.limit

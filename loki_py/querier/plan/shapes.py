@@ -17,11 +17,12 @@ from loki_py.chunks.pack.decoding import metadata_names_of
 from loki_py.chunks.pack.footer import ShapeBlockRef
 from loki_py.chunks.pack.selection import PackSelection
 from loki_py.chunks.pack.shape_reader import BlockRows
+from loki_py.chunks.pack.shape_writer import FLUSHED_SHARE
 from loki_py.errors import CorruptData
 from loki_py.logql.template.bounds import TemplatesTooLarge
 from loki_py.model.batch import EntryBatch, Rows, StreamIndex, joined_arrays
 from loki_py.model.labels import LabelSet
-from loki_py.querier.plan.pack_fragments import RowGroups
+from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups
 from loki_py.querier.plan.shaped_rows import ShapedRows
 from loki_py.scan.scopes import END_NS, FIRST_NS
 from loki_py.scan.shape_query import ShapeQuery
@@ -32,6 +33,11 @@ from loki_py.shapes.texts import Shapes
 
 BLOCKS_RATIO_MAX = 4
 """Blocks are not used if they are this many times as large as the wanted row groups."""
+
+AHEAD_BYTES_MAX = 1 << 20
+AHEAD_SHARE_MAX = 1 / 4
+"""Shapes are fetched with the footer if their budget is at most this large, and this
+share of the wanted lines."""
 
 JOINED_ROWS_MAX = 150_000
 JOINED_BYTES_MAX = 24 << 20
@@ -76,6 +82,15 @@ class ShapeStep:
     @property
     def replaces_lines(self) -> bool:
         return self.query.replaces_lines and not self.is_relabelled
+
+    def ahead_bytes_of(self, pack: PackFragment) -> int:
+        """Return how much to fetch with a pack's footer, to get its shapes too."""
+        size_bytes = int(FLUSHED_SHARE * pack.ref.object_bytes)
+        if size_bytes > min(AHEAD_BYTES_MAX, AHEAD_SHARE_MAX * pack.line_bytes):
+            return 0
+        query = self.query
+        is_useful = query.searches or query.parses(replaces_lines=self.replaces_lines)
+        return size_bytes if is_useful else 0
 
     def divided(
         self,
@@ -255,9 +270,10 @@ def _located(
 
 
 def _stored_bytes_of(rows: PackSelection) -> float:
-    """Estimate the size of the row groups; the Bloom filters follow the last one."""
+    """Estimate the size of the row groups; the other sections follow the last one."""
     footer = rows.footer
-    return footer.filters.start * rows.rows_stored / footer.rows
+    end = min(footer.filters.start, footer.shapes[0].offset)
+    return end * rows.rows_stored / footer.rows
 
 
 def _joined(

@@ -5,7 +5,7 @@ for running requests.
 """
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
@@ -200,9 +200,17 @@ class StoreReader:
         is_cached = all(self._packs.get(ref.key) for ref in refs)
         return self._map(digests_of, refs, stats, concurrently=not is_cached)
 
-    def footers(self, refs: Sequence[PackRef], stats: ReadStats) -> list[PackFooter]:
+    def footers(
+        self,
+        refs: Sequence[PackRef],
+        stats: ReadStats,
+        ahead_bytes: Mapping[PackRef, int] = {},
+    ) -> list[PackFooter]:
+        def footer_of(ref: PackRef, cost: ReadStats) -> PackFooter:
+            return self._opened(ref, cost, ahead_bytes.get(ref, 0)).footer
+
         waits = self.waits and not all(self._packs.get(ref.key) for ref in refs)
-        return self._map(self.footer, refs, stats, concurrently=waits)
+        return self._map(footer_of, refs, stats, concurrently=waits and len(refs) > 1)
 
     def rollups(
         self, wanted: Sequence[tuple[PackRef, Sequence[RollupBlock]]], stats: ReadStats
@@ -290,15 +298,18 @@ class StoreReader:
 
         return finish
 
-    def _opened(self, ref: PackRef, stats: ReadStats) -> Pack:
+    def _opened(self, ref: PackRef, stats: ReadStats, ahead_bytes: int = 0) -> Pack:
         pack = self._packs.get(ref.key)
         if pack is None:
             with _errors_of_pack(ref):
-                pack = open_pack(self._store, ref)
+                pack = open_pack(self._store, ref, ahead_bytes=ahead_bytes)
             stats.packs_fetched += 1
             stats.compressed_bytes += ref.footer_bytes
             pack.footer.drop_chunks()
-            self._packs.put(ref.key, pack, pack.footer.memory_bytes + OPEN_PACK_BYTES)
+            held_bytes = OPEN_PACK_BYTES
+            if ahead_bytes:
+                held_bytes += ahead_bytes + ref.footer_bytes
+            self._packs.put(ref.key, pack, pack.footer.memory_bytes + held_bytes)
         return pack
 
     async def _selector(
