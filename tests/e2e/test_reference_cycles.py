@@ -24,7 +24,8 @@ def report(*_):
     gc.collect()
     codes = [each.f_code for each in gc.garbage if type(each) is types.FrameType]
     names = {code.co_qualname for code in codes if "/loki_py/" in code.co_filename}
-    names |= {type(each).__name__ for each in gc.garbage} & {"EntryBatch", "LeafRun"}
+    large = {"EntryBatch", "LeafRun", "Planner", "RangeEvaluator"}
+    names |= {type(each).__name__ for each in gc.garbage} & large
     gc.set_debug(0)
     gc.garbage.clear()
     gc.collect()

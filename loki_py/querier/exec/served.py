@@ -142,7 +142,7 @@ class _Samples:
         self._size_bytes += self._bytes_of(partial)
         if self._count >= SENT_SAMPLES:
             self._join()
-        self._memory.set(self, self._size_bytes)
+        self._memory.set(id(self), self._size_bytes)
 
     def send(self, take: Take) -> None:
         self._join()

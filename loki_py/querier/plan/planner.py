@@ -228,7 +228,7 @@ class Planner:
         by_use: dict[bool, list[Shaped]] = {False: [], True: []}
         for groups in (self._pruned(each, stats) for each in packs):
             if self._leaf.stops_early:
-                planned += self._portions.unsplit(groups, stats)
+                planned += self._portions.unsplit(groups, self._row_groups_task, stats)
                 continue
             replaces_lines, parts = self._shaped(groups)
             by_use[replaces_lines] += parts
@@ -317,7 +317,6 @@ class Planner:
         assert self._leaf.early_stop is not None
         return Portions(
             self.packs,
-            self._row_groups_task,
             self._shapes,
             newest_first=self._leaf.scan.newest_first,
             task_bytes=TASK_LINE_BYTES * (2 if self._columns.search else 1),

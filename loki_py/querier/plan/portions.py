@@ -15,6 +15,10 @@ from loki_py.querier.plan.shapes import Left, ShapeStep, decided_together
 from loki_py.querier.plan.tasks import ScanTask, UnsplitRows
 from loki_py.scan.spec import ReadStats
 
+TaskOf = Callable[[RowGroups], ScanTask]
+"""A method of the planner. `Portions` must not keep it: that reference cycle would hold
+the scan's streams until the next garbage collection."""
+
 LEADING_GROWTH = 8
 """Each portion aims for at least this many times the rows of the previous one."""
 
@@ -42,7 +46,6 @@ class Portions:
     """
 
     packs: Sequence[PackFragment]
-    task_of: Callable[[RowGroups], ScanTask]
     shapes: ShapeStep | None
     newest_first: bool
     task_bytes: int
@@ -50,12 +53,14 @@ class Portions:
     searches: bool
     _rows_needed: int = 0
 
-    def unsplit(self, groups: RowGroups, stats: ReadStats) -> list[UnsplitRows]:
+    def unsplit(
+        self, groups: RowGroups, task_of: TaskOf, stats: ReadStats
+    ) -> list[UnsplitRows]:
         """Return the rows of a pack that was opened, possibly ahead of the scan."""
         is_likely_read = self._are_rare or (groups.waits and self.searches)
         rows_count = max(self._rows_needed, self.limit)
         sifted = self._sifted(groups, rows_count, stats) if is_likely_read else None
-        return self._unsplit(sifted or groups, 0, is_sifted=sifted is not None)
+        return self._unsplit(sifted or groups, task_of, 0, is_sifted=sifted is not None)
 
     def is_likely_sifted(self, pack: PackFragment) -> bool:
         is_selective = self.searches or self._are_rare
@@ -66,16 +71,22 @@ class Portions:
         return self._rows_needed >= RARE_RATIO * self.limit
 
     def _unsplit(
-        self, groups: RowGroups | None, rows_min: int, *, is_sifted: bool
+        self,
+        groups: RowGroups | None,
+        task_of: TaskOf,
+        rows_min: int,
+        *,
+        is_sifted: bool,
     ) -> list[UnsplitRows]:
         if groups is None or not groups.rows:
             return []
-        split = partial(self._split, groups, rows_min, is_sifted=is_sifted)
+        split = partial(self._split, groups, task_of, rows_min, is_sifted=is_sifted)
         return [UnsplitRows(groups, split, rows_min)]
 
     def _split(
         self,
         groups: RowGroups,
+        task_of: TaskOf,
         rows_min: int,
         rows_count: int,
         stats: ReadStats,
@@ -91,11 +102,11 @@ class Portions:
             is_sifted = True
         leading, rest = self._leading(groups, rows_count)
         size_bytes = self.task_bytes if rows_min else self.task_bytes // 2
-        tasks = [*map(self.task_of, leading.split(size_bytes))]
+        tasks = [*map(task_of, leading.split(size_bytes))]
         if self.newest_first:
             tasks.reverse()  # with equal timestamps, the last row comes first
         rows_min = LEADING_GROWTH * rows_count
-        return [*tasks, *self._unsplit(rest, rows_min, is_sifted=is_sifted)]
+        return [*tasks, *self._unsplit(rest, task_of, rows_min, is_sifted=is_sifted)]
 
     def _leading(
         self, groups: RowGroups, rows_count: int
