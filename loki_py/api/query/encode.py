@@ -4,6 +4,7 @@ As in Go's encoder, `<`, `>`, `&` and the two Unicode line separators are escape
 that responses can be embedded in a web page.
 """
 
+import io
 from bisect import bisect_right
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
@@ -120,16 +121,19 @@ def encode_names(names: Sequence[str], warnings: Sequence[str] = ()) -> bytes:
 
 def encode_series(series: StreamList, warnings: Sequence[str] = ()) -> bytes:
     """Return the label sets, sorted by their text."""
-    texts = series.texts_at(np.arange(len(series)))
-    order = pc.sort_indices(texts)
-    parts: list[bytes] = []
-    for start in range(0, len(order), ITERATED_AT_ONCE):
-        checkpoint()
-        some = pl.Series(texts.take(order[start : start + ITERATED_AT_ONCE]))
-        parts += b",", _safe_in_html(_as_objects(some).str.join(",").item().encode())
+    order = pc.sort_indices(series.texts_at(np.arange(len(series)))).to_numpy()
     empty = encode_json(with_warnings({"status": "success", "data": []}, warnings))
     head, _, tail = empty.partition(b"[]")
-    return b"".join([head, b"[", *parts[1:], b"]", tail, b"\n"])
+    body = io.BytesIO()  # joining a list of parts would need twice the memory
+    body.write(head + b"[")
+    for start in range(0, len(order), ITERATED_AT_ONCE):
+        checkpoint()
+        positions = order[start : start + ITERATED_AT_ONCE].astype(np.int64)
+        objects = _as_objects(pl.Series(series.texts_at(positions)))
+        body.write(b"," if start else b"")
+        body.write(_safe_in_html(objects.str.join(",").item().encode()))
+    body.write(b"]" + tail + b"\n")
+    return body.getvalue()
 
 
 def _as_objects(texts: pl.Series) -> pl.Series:
