@@ -394,10 +394,11 @@ class TenantCompactor:
             for key in self.catalog.unindexed()
             if key not in self.bad_packs and folder_of(key) not in in_doubt
         ]
-        old_ns = tools.clock.now_ns() - UNINDEXED_NS_MAX
+        now_ns = tools.clock.now_ns()
         for key, seen_ns in self._pack_ages.of(dict.fromkeys(strays)).items():
             has_waited = seen_ns and seen_ns >= min(tools.delay_ns, UNINDEXED_NS_MAX)
-            if not has_waited and written_ns_of(key) > old_ns:
+            # A time far ahead comes from a wrong clock, and is not waited for.
+            if not has_waited and abs(now_ns - written_ns_of(key)) < UNINDEXED_NS_MAX:
                 continue
             try:
                 self.catalog.add([tools.jobs.run(index_pack, self.tenant, key)])

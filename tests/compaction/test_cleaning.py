@@ -172,6 +172,16 @@ async def test_old_pack_without_index_file_is_indexed_in_the_first_round(world):
     assert work.packs_reindexed == 1
 
 
+async def test_unindexed_pack_from_a_wrong_clock_is_indexed_in_the_first_round(world):
+    """A wait would start again whenever the tenant moves to another compactor."""
+    ahead_ns = world.clock.now_ns() + 100 * HOUR
+    world.store.delete(flush(world.store, rows(0), now_ns=ahead_ns))
+
+    done = await world.run()
+
+    assert sum(work.packs_reindexed for work in done) == 1
+
+
 async def test_flush_that_is_slow_to_write_its_index_loses_nothing(world):
     world.flush(0)
     slow = world.flush(1, is_fresh=True)
