@@ -288,6 +288,22 @@ async def test_log_query_reads_only_the_rows_that_match(stores, stages):
     assert (read.rows_sifted, read.block_rows) == (990, 10)
 
 
+@pytest.mark.parametrize(("word", "is_sifted"), [("slow", False), ("absent", True)])
+async def test_long_scan_sifts_large_packs_only_if_it_goes_far(
+    stores, monkeypatch, word, is_sifted
+):
+    for name in ("SMALL_ROWS_MAX", "CACHED_ROWS_MAX", "TRIED_ROWS_MIN"):
+        monkeypatch.setattr(portions, name, 100)
+    monkeypatch.setattr(portions, "FAR_ROWS_MIN", 10_000)
+    for start_ns in range(START, START + 20 * S, S):
+        lines = enumerate(["slow", "ok", "ok", "ok", "ok"] * 60, start_ns)
+        stores.flush([({"app": "a"}, *each) for each in lines])
+
+    read = await stores.compare(f'{ALL} |~ "{word[:2]}.{word[3:]}"')
+
+    assert bool(read.rows_sifted) == is_sifted
+
+
 async def test_later_filter_on_metadata_is_not_applied_to_a_field_of_that_name(stores):
     stores.flush([
         ({"app": "a"}, START + n, f"level=info status={n % 99}", {"level": "error"})

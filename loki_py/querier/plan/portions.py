@@ -31,6 +31,16 @@ a search, for another filter with rare matches, and for a parser with frequent o
 SIFTED_BYTES_MIN = 2 << 20
 """Reading fewer bytes of lines costs less than sifting them."""
 
+SMALL_ROWS_MAX = 1 << 16
+"""A pack with more rows is sifted ahead of the scan only if matches are rare."""
+
+CACHED_ROWS_MAX = 2 << 20
+TRIED_ROWS_MIN = 1 << 20
+FAR_ROWS_MIN = 8 << 20
+"""The shapes of more than CACHED_ROWS_MAX rows do not stay cached, so it is costly to
+sift packs that the scan never reaches. Its large packs are sifted only once it has
+read TRIED_ROWS_MIN rows, and still expects to need FAR_ROWS_MIN."""
+
 RARE_RATIO = 256
 """Matches are rare if the scan expects to need this many rows for each. More frequent
 ones are in every row group, unless they are those of a search."""
@@ -52,12 +62,14 @@ class Portions:
     limit: int
     searches: bool
     _rows_needed: int = 0
+    _goes_far: bool = False
 
     def unsplit(
         self, groups: RowGroups, task_of: TaskOf, stats: ReadStats
     ) -> list[UnsplitRows]:
         """Return the rows of a pack that was opened, possibly ahead of the scan."""
-        is_likely_read = self._are_rare or (groups.waits and self.searches)
+        is_small = groups.rows_max <= SMALL_ROWS_MAX
+        is_likely_read = self._are_rare or (groups.waits and self.searches and is_small)
         rows_count = max(self._rows_needed, self.limit)
         sifted = self._sifted(groups, rows_count, stats) if is_likely_read else None
         return self._unsplit(sifted or groups, task_of, 0, is_sifted=sifted is not None)
@@ -69,6 +81,10 @@ class Portions:
     @property
     def _are_rare(self) -> bool:
         return self._rows_needed >= RARE_RATIO * self.limit
+
+    @cached_property
+    def _exceeds_cache(self) -> bool:
+        return sum(pack.rows_max for pack in self.packs) > CACHED_ROWS_MAX
 
     def _unsplit(
         self,
@@ -94,6 +110,8 @@ class Portions:
         is_sifted: bool,
     ) -> Sequence[ScanTask | UnsplitRows]:
         self._rows_needed = max(self._rows_needed, rows_count)
+        if stats.block_rows >= TRIED_ROWS_MIN and rows_count >= FAR_ROWS_MIN:
+            self._goes_far = True
         rows_count = max(rows_count, rows_min, 1)
         if not is_sifted and (sifted := self._sifted(groups, rows_count, stats)):
             if not sifted.rows:
@@ -120,6 +138,9 @@ class Portions:
         """Return the rows that may match; None if sifting them does not pay yet."""
         step = self.shapes
         if step is None or not (groups.rows and groups.rows.footer.shapes):
+            return None
+        is_costly = self._exceeds_cache and groups.rows.footer.rows > SMALL_ROWS_MAX
+        if is_costly and not self._goes_far:
             return None
         if is_selective := self.searches or self._are_rare:
             share = SEARCH_SHARE if self.searches else RARE_SHARE
