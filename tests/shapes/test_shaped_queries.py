@@ -304,6 +304,27 @@ async def test_long_scan_sifts_large_packs_only_if_it_goes_far(
     assert bool(read.rows_sifted) == is_sifted
 
 
+async def test_packs_with_known_and_unknown_rows_are_evaluated_together(
+    stores, monkeypatch
+):
+    rng = random.Random(1)
+    for start_ns in range(START + 1, START + 6 * S, S):
+        lines = ["n=one"] * 800 + [f"n={rng.getrandbits(60)}" for _ in range(200)]
+        stores.flush([({"app": "a"}, *each) for each in enumerate(lines, start_ns)])
+    batches = []
+    map_parts = range_leaf.RangeEvaluator.map_parts
+
+    def recorded(evaluator, batch, ends):
+        batches.append(batch)
+        return map_parts(evaluator, batch, ends)
+
+    monkeypatch.setattr(range_leaf.RangeEvaluator, "map_parts", recorded)
+
+    await stores.compare(f'sum(count_over_time({ALL} | logfmt | n=~"o.*" [1m]))')
+
+    assert [len(each) for each in batches if each.line is None] == [6 * 800]
+
+
 async def test_later_filter_on_metadata_is_not_applied_to_a_field_of_that_name(stores):
     stores.flush([
         ({"app": "a"}, START + n, f"level=info status={n % 99}", {"level": "error"})

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from itertools import groupby
 
 import numpy as np
+import pyarrow as pa
 
 from loki_py.base.time_units import NS_PER_MS
 from loki_py.model.batch import EntryBatch, concat
@@ -60,7 +61,9 @@ class Evaluation:
 
     def run(self, group: Sequence[StartedTask]) -> None:
         """Set the partial results of one task, or of several if `joins_tasks`."""
-        decoded = self._rows_of(group)
+        # Only neighbours are joined, and each pack may have a task of either kind.
+        by_kind = sorted(group, key=lambda each: each.task.access is AccessPath.SHAPES)
+        decoded = self._rows_of(by_kind)
         for _, alike in groupby(decoded, lambda pair: _layout_of(pair[1])):
             self._map(*zip(*alike, strict=True))
         if not self.is_over:  # otherwise the results may be incomplete
@@ -152,6 +155,13 @@ class Evaluation:
 def _layout_of(batch: EntryBatch) -> Hashable:
     """Return a key that is equal for batches that can be joined without conversion."""
     fields = None
-    if batch.fields is not None:  # slices of one column have the same dictionary
-        fields = (*(each.buffers()[1].address for each in batch.fields.values()),)
+    if batch.fields is not None:
+        fields = (*batch.fields, *map(_dictionary_id_of, batch.fields.values()))
     return id(batch.streams), type(batch.line), fields, batch.found
+
+
+def _dictionary_id_of(column: "pa.Array") -> int:
+    """Return a number that is equal for any parts of one dictionary-encoded column."""
+    if not isinstance(column, pa.DictionaryArray):
+        return 0
+    return int(column.dictionary.buffers()[1].address)
