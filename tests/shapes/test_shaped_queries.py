@@ -325,6 +325,15 @@ async def test_packs_with_known_and_unknown_rows_are_evaluated_together(
     assert [len(each) for each in batches if each.line is None] == [6 * 800]
 
 
+@pytest.mark.parametrize(
+    ("stages", "count"), [('a!="" | __error__=""', 0), ('a!="" | a="one"', 900)]
+)
+async def test_filters_that_most_rows_pass_are_no_reason_to_sift(stores, stages, count):
+    stores.flush_lines(["b=one"] * 900 + ["a=one"] * 100)
+
+    assert (await stores.compare(f"{ALL} | logfmt | {stages}")).rows_sifted == count
+
+
 async def test_later_filter_on_metadata_is_not_applied_to_a_field_of_that_name(stores):
     stores.flush([
         ({"app": "a"}, START + n, f"level=info status={n % 99}", {"level": "error"})

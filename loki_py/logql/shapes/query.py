@@ -10,7 +10,7 @@ import pyarrow as pa
 
 from loki_py.logql import ast
 from loki_py.logql.exec.distinct_rows import DistinctRows
-from loki_py.logql.exec.frame import Mask
+from loki_py.logql.exec.frame import ERROR, Mask
 from loki_py.logql.exec.stream_table import StreamTables
 from loki_py.logql.shapes.rule import ShapeRule, outcome_of
 from loki_py.logql.stages.pipeline import Pipeline, field_key_of, split_line_filters
@@ -18,6 +18,7 @@ from loki_py.logql.stages.registry import effects_of, rule_of
 from loki_py.logql.stages.stage import NO_NAMES, Hints, Wants, union
 from loki_py.model.batch import EntryBatch, Rows, StreamIndex, array_of
 from loki_py.model.labels import LabelSet
+from loki_py.model.matchers import MatchType
 from loki_py.scan.shape_query import Decided
 from loki_py.shapes.texts import Shapes
 
@@ -55,6 +56,8 @@ class CompiledShapes:
         stages = [*takewhile(_may_run_early, split_line_filters(self._stages)[1])]
         while stages and not effects_of(stages[-1]).drops_rows:
             stages.pop()
+        if all(_is_guard(each) for each in stages if effects_of(each).drops_rows):
+            return None
         pipeline = Pipeline(stages, self._wants)
         return pipeline if pipeline.shape_rules else None
 
@@ -63,6 +66,15 @@ def passes_all(stage: ast.LineFilter) -> bool:
     """Return whether a filter is `|= ""`, with which Grafana begins a new query."""
     is_search = stage.op in {ast.LineFilterOp.CONTAINS, ast.LineFilterOp.REGEXP}
     return is_search and not any(term.value for term in stage.terms)
+
+
+def _is_guard(stage: ast.Stage) -> bool:
+    """Return whether a stage is `name!=""` or `__error__=""`; most rows pass these."""
+    match stage:
+        case ast.LabelFilterStage(filter=ast.StringFilter(matcher=matcher)):
+            usual = MatchType.EQUAL if matcher.name == ERROR else MatchType.NOT_EQUAL
+            return matcher.type is usual and not matcher.value
+    return False
 
 
 def _may_run_early(stage: ast.Stage) -> bool:
