@@ -42,16 +42,15 @@ LAYERS = {
         ["transport", "proofs", "loads"],
         ["status"],
     ],
-    "analysis": [["patterns", "saved_views", "usage"], ["insights"]],
+    "analysis": [["scans", "saved_views", "usage"], ["patterns"], ["insights"]],
 }
 
 # A module may do I/O only if the module or one of its parent packages is listed here.
 MAY_DO_IO = {
     "__main__", "api", "app", "backup", "cli", "client", "datadir", "storage",
     "workers",
-    "analysis.insights.service", "analysis.patterns.querier", "analysis.patterns.scrub",
-    "analysis.patterns.service", "analysis.patterns.store", "analysis.saved_views",
-    "analysis.usage",
+    "analysis.insights.service", "analysis.patterns.querier", "analysis.saved_views",
+    "analysis.scans", "analysis.usage",
     "base.runtime", "base.system",
     "cluster.loads.exchange", "cluster.proofs", "cluster.replicas",
     "cluster.status.calls", "cluster.status.relay", "cluster.status.rings",
@@ -59,6 +58,7 @@ MAY_DO_IO = {
     "compaction.cleaning", "compaction.conflicts", "compaction.disk_share",
     "compaction.external_sort", "compaction.holds", "compaction.index_jobs",
     "compaction.installations", "compaction.merging", "compaction.output",
+    "compaction.pattern_files",
     "compaction.policy", "compaction.preview", "compaction.process",
     "compaction.reports", "compaction.rewrite", "compaction.service",
     "compaction.tenant", "compaction.verify", "compaction.workspace",

@@ -1,5 +1,6 @@
 """Analysis of logs, beyond what LogQL queries compute.
 
-`patterns` counts the patterns of lines as they are pushed. `insights` analyzes a sample
-of a query's result. `usage` sums what is stored. `saved_views` holds what users share.
+`scans` reads all lines of a query or a share of them. `patterns` groups and counts
+those lines, and `insights` analyzes a sample. `usage` sums what is stored.
+`saved_views` holds what users share.
 """

@@ -14,7 +14,7 @@ from loki_py.api.admin.ring_pages import Rings
 from loki_py.api.context import Process
 from loki_py.api.push.bodies import PushCaps
 from loki_py.api.push.grpc_calls import PushMethod
-from loki_py.cluster.protocols import EntrySource, PatternSources
+from loki_py.cluster.protocols import EntrySource
 from loki_py.cluster.status.service import StatusService
 from loki_py.compaction.service import Compactor
 from loki_py.config.limits import Overrides
@@ -63,10 +63,6 @@ class DistributorBackend:
     routes: Mapping[str, ASGIApp]
 
 
-class PartialSource(EntrySource, PatternSources, Protocol):
-    """Reads a ring, and warns of absent ingesters instead of failing."""
-
-
 @dataclass(frozen=True, slots=True)
 class QuerierBackend:
     """The services that handle queries.
@@ -86,7 +82,7 @@ class QuerierBackend:
     lake: ObjectStore
     views: SavedViews
     usage: StorageUsage
-    partial_source: PartialSource | None
+    partial_source: EntrySource | None
 
     def restricted_to(self, policy: LabelPolicy) -> "QuerierBackend":
         """Return the services as a caller with this policy may use them.
@@ -97,22 +93,19 @@ class QuerierBackend:
         return replace(
             self._with_queries(self.queries.restricted_to(policy)),
             tails=self.tails.restricted_to(policy),
-            patterns=self.patterns and replace(self.patterns, policy=policy),
         )
 
     def allowing_partial(self) -> "QuerierBackend":
         """Return services that warn of absent ingesters; tails still fail."""
         if (source := self.partial_source) is None:
             return self
-        return replace(
-            self._with_queries(self.queries.reading(source)),
-            patterns=self.patterns and replace(self.patterns, sources=source),
-        )
+        return self._with_queries(self.queries.reading(source))
 
     def _with_queries(self, queries: Querier) -> "QuerierBackend":
         return replace(
             self,
             queries=queries,
+            patterns=self.patterns and replace(self.patterns, querier=queries),
             index=replace(self.index, querier=queries),
             insights=replace(self.insights, querier=queries),
         )

@@ -5,7 +5,6 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from loki_py.analysis.patterns.scrub import PatternScrubber
 from loki_py.api.backends import CompactorBackend
 from loki_py.app.base import Base, Component
 from loki_py.app.children.merge_process import scratch_of
@@ -16,6 +15,7 @@ from loki_py.base.runtime.lifecycle import Service
 from loki_py.compaction.disk_share import DiskShare
 from loki_py.compaction.holds import Holds
 from loki_py.compaction.installations import Installations
+from loki_py.compaction.pattern_files import PatternScrubber
 from loki_py.compaction.policy import CompactionPolicy
 from loki_py.compaction.reports import CompactorMetrics
 from loki_py.compaction.retention_rules import ActiveRetentionRules
@@ -118,7 +118,7 @@ def _disk_of(base: Base, ingesters: Ingesters) -> tuple[DiskShare, HotCopies] | 
             "storage.disk_share_max is for one process that stores on its own disk"
         )
     objects, blocks = Path(config.chunks_directory), Path(config.block_directory)
-    others = config.wal_directory, config.ruler_wal_directory, config.pattern_directory
+    others = config.wal_directory, config.ruler_wal_directory
     share = DiskShare(share_max, objects, blocks, [*map(Path, others)])
     assert ingesters.own is not None
     return share, ingesters.own

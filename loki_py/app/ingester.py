@@ -1,18 +1,13 @@
 """Construct the ingester of a process, and the view of all ingesters."""
 
 import asyncio
+import shutil
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from prometheus_client import Counter
-
-from loki_py.analysis.patterns.querier import OneInstance
-from loki_py.analysis.patterns.service import PatternService
-from loki_py.analysis.patterns.store import PatternStore, UnstoredCounts
-from loki_py.api.backends import PartialSource
 from loki_py.app.base import Base, Component
 from loki_py.app.children.worker_settings import threads_count_of
 from loki_py.app.machine import with_bounded_heads
@@ -27,8 +22,8 @@ from loki_py.cluster.protocols import (
     EntrySink,
     EntrySource,
     LocalCopies,
-    PatternSources,
 )
+from loki_py.config.schema import Config
 from loki_py.datadir.installation import id_in_directory
 from loki_py.datadir.volumes import Volumes
 from loki_py.deletion.removals import Removals
@@ -47,50 +42,12 @@ from loki_py.querier.exec.shards import QueryShards
 from loki_py.querier.memory import QueryMemory
 from loki_py.querier.tail.service import TailSlots
 from loki_py.storage.abc import ObjectStore
-from loki_py.storage.filesystem import FilesystemStore
 from loki_py.storage.identity import MountedStore
 
 if TYPE_CHECKING:
     from loki_py.app.member.cluster import Cluster
 
 _log = logger_of("ingester")
-
-
-class Patterns:
-    """A service that owns the pattern store and pattern detection.
-
-    Attributes:
-        counter: detects and counts patterns; None in a process without an ingester.
-    """
-
-    def __init__(self, base: Base) -> None:
-        self.store = PatternStore(base.store.reads)
-        self.counter: PatternService | None = None
-        self._disk = FilesystemStore(Path(base.config.pattern_directory))
-        if "ingester" not in base.roles:
-            return
-        left_out = Counter(
-            "loki_py_pattern_lines_left_out",
-            "Lines that pattern detection skipped, and that no sample accounts for.",
-            registry=base.registry,
-        )
-        self.counter = PatternService(
-            base.clock,
-            self.store,
-            UnstoredCounts(self._disk),
-            writer=base.instance_id,
-            left_out=left_out.inc,
-        )
-
-    async def start(self) -> None:
-        if self.counter is not None:
-            await asyncio.to_thread(self._disk.start)
-            await self.counter.start()
-
-    async def stop(self) -> None:
-        if self.counter is not None:
-            await self.counter.stop()
-        self.store.close()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -112,9 +69,8 @@ class Ingesters:
     rates: Rates
     source: EntrySource
     backlog_source: EntrySource
-    partial_source: PartialSource | None = None
+    partial_source: EntrySource | None = None
     on_lost: Callable[[str], None] | None = None
-    patterns: PatternSources
     feed: EntryFeed
     tail_slots: TailSlots = field(default_factory=TailSlots)
     executor: QueryExecutor
@@ -143,20 +99,19 @@ def query_resources_of(
     return executor, QueryMemory(total_bytes, new_quota=base.quotas.queries)
 
 
-def ingesters_of(base: Base, patterns: Patterns | None) -> Ingesters:
+def ingesters_of(base: Base) -> Ingesters:
     executor, memory = query_resources_of(
         base, base.workers.scans if base.workers else None
     )
     new_rates = partial(Rates, base.overrides, base.clock.monotonic_ns)
     if not base.config.is_clustered:
-        own = _ingester_of(base, patterns, ownership=owns_everything, claims=None)
+        own = _ingester_of(base, ownership=owns_everything, claims=None)
         return Ingesters(
             own=own,
             sink=own,
             rates=new_rates(),
             source=own,
             backlog_source=own,
-            patterns=OneInstance(own, lambda: own.missing),
             feed=own,
             executor=executor,
             memory=memory,
@@ -164,7 +119,7 @@ def ingesters_of(base: Base, patterns: Patterns | None) -> Ingesters:
     # Only a cluster needs gRPC, and startup is faster without importing it.
     from loki_py.app.member.cluster import cluster_of  # noqa: PLC0415
 
-    cluster = cluster_of(base, partial(_ingester_of, base, patterns))
+    cluster = cluster_of(base, partial(_ingester_of, base))
     return Ingesters(
         own=cluster.own.ingester if cluster.own else None,
         cluster=cluster,
@@ -175,7 +130,6 @@ def ingesters_of(base: Base, patterns: Patterns | None) -> Ingesters:
         backlog_source=cluster.replicas.source.waiting_for_all(),
         partial_source=cluster.replicas.source.allowing_partial(),
         on_lost=cluster.replicas.source.suspect,
-        patterns=cluster.replicas.source,
         feed=cluster.replicas.feed,
         shards=cluster.query_shards(),
         executor=executor,
@@ -189,7 +143,15 @@ def ingester_component(
     service = ingester if cluster else _alone(base, ingester)
     membership = cluster.membership if cluster else None
     shutdown = Shutdown(membership, ingester, base.environment.terminate)
-    return Component(shutdown, {"ingester": service}, [ingester.reason_not_ready])
+    remove = partial(asyncio.to_thread, _remove_pattern_counts, base.config)
+    services = {"ingester": service, "patterns": Hooks(remove)}
+    return Component(shutdown, services, [ingester.reason_not_ready])
+
+
+def _remove_pattern_counts(config: Config) -> None:
+    """Remove what 0.4.0 had not uploaded, because no delete request would find it."""
+    for folder in Path(config.pattern_directory).glob("*/patterns"):
+        shutil.rmtree(folder, ignore_errors=True)
 
 
 def _alone(base: Base, ingester: Ingester) -> Service:
@@ -231,7 +193,6 @@ def _withdraw_claims(store: ObjectStore, history: History) -> None:
 
 def _ingester_of(
     base: Base,
-    patterns: Patterns | None,
     *,
     ownership: OwnershipOf,
     claims: Claimant | None,
@@ -253,7 +214,6 @@ def _ingester_of(
         overrides=base.overrides,
         clock=base.clock,
         metrics=IngesterMetrics(base.registry),
-        patterns=patterns.counter if patterns else None,
         ownership=ownership,
         claims=claims,
         write_packs=base.workers.packs.write if base.workers else None,

@@ -1,8 +1,9 @@
 """Construct the querier of a process, and the read path shared with the ruler."""
 
 import asyncio
-import math
 from collections.abc import Mapping
+
+from prometheus_client import Counter
 
 from loki_py.analysis.insights.service import InsightQuerier
 from loki_py.analysis.patterns.querier import PatternQuerier
@@ -11,7 +12,7 @@ from loki_py.analysis.usage import StorageUsage
 from loki_py.api.backends import QuerierBackend
 from loki_py.app.base import Base, Component
 from loki_py.app.deletion import Deletion
-from loki_py.app.ingester import Ingesters, Patterns
+from loki_py.app.ingester import Ingesters
 from loki_py.base.runtime.lifecycle import Hooks, Service
 from loki_py.config.limits import Overrides
 from loki_py.querier.exec.served import ServedLeaves, ShardCalls
@@ -104,7 +105,6 @@ def querier_component(
     base: Base,
     ingesters: Ingesters,
     reads: ReadPath,
-    patterns: Patterns | None,
     forward: Forward | None = None,
 ) -> Component[QuerierBackend]:
     own, overrides, clock = base.config.querier, base.overrides, base.clock
@@ -122,22 +122,18 @@ def querier_component(
         own.tail_ns_max,
         slots=ingesters.tail_slots,
     )
-    pattern_querier = None
-    if patterns is not None:
-        factor = (
-            base.config.common.replication_factor
-            if base.config.is_clustered
-            else math.inf
-        )
-        pattern_querier = PatternQuerier(
-            ingesters.patterns, patterns.store, reads.deletion.tombstones, factor
-        )
+    left_out = Counter(
+        "loki_py_pattern_lines_left_out",
+        "Lines of the rarest patterns, for which a response had no room.",
+        registry=base.registry,
+    )
+    patterns = PatternQuerier(querier, left_out.inc)
     backend = QuerierBackend(
         querier,
         IndexQuerier(querier, executor, limits, clock),
         InsightQuerier(querier, executor, limits, clock),
         tails,
-        pattern_querier,
+        patterns if base.config.pattern_ingester.enabled else None,
         reads.deletion.requests,
         lake=base.store.store,
         views=SavedViews(base.store.store, clock),

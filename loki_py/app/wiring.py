@@ -32,7 +32,7 @@ from loki_py.app.deletion import deletion_of
 from loki_py.app.distributor import distributor_component
 from loki_py.app.environment import SYSTEM, Environment
 from loki_py.app.feeder import feeder_component
-from loki_py.app.ingester import Ingesters, Patterns, ingester_component, ingesters_of
+from loki_py.app.ingester import Ingesters, ingester_component, ingesters_of
 from loki_py.app.listeners import listeners_of
 from loki_py.app.member.membership import Shutdown
 from loki_py.app.member.ring_metrics import register_ring_metrics
@@ -153,9 +153,8 @@ def wire(
     registry.register(log_events_of(log_level))
     security = security_of(base, lambda: lifecycle.is_running)
     api, certificates = security.api, security.certificates
-    patterns = Patterns(base) if config.pattern_ingester.enabled else None
-    ingesters = ingesters_of(base, patterns)
-    components = _components_of(base, ingesters, patterns, api)
+    ingesters = ingesters_of(base)
+    components = _components_of(base, ingesters, api)
     querier = _backend_of(components.querier)
     pushes = _backend_of(components.distributor)
     compacting, ruler = _backend_of(components.compactor), _backend_of(components.ruler)
@@ -167,7 +166,7 @@ def wire(
         lambda: lifecycle.short_reason(),  # noqa: PLW0108  # it is constructed below
         security.errors,
     )
-    services = {**security.services, **_shared_services(base, ingesters, patterns)}
+    services = {**security.services, **_shared_services(base, ingesters)}
     running = {**components.by_name(), "status": status}
     serving = _serving_of(base, ingesters, running.values(), pushes)
     checks: list[ReadinessCheck] = []
@@ -287,7 +286,6 @@ def _base_of(
 def _components_of(
     base: Base,
     ingesters: Ingesters,
-    patterns: Patterns | None,
     api: ApiContext,
 ) -> _Components:
     roles, cluster = base.roles, ingesters.cluster
@@ -298,7 +296,7 @@ def _components_of(
     if ingesters.own is not None:
         ingester = ingester_component(base, ingesters.own, cluster)
     if reads and "querier" in roles:
-        querier = querier_component(base, ingesters, reads, patterns)
+        querier = querier_component(base, ingesters, reads)
     if "distributor" in roles:
         distributor = distributor_component(base, ingesters, deletion, api)
     if "compactor" in roles:
@@ -378,9 +376,7 @@ def _data_directory_of(config: Config) -> Service:
     return Hooks(start, lock.stop)
 
 
-def _shared_services(
-    base: Base, ingesters: Ingesters, patterns: Patterns | None
-) -> dict[str, Service]:
+def _shared_services(base: Base, ingesters: Ingesters) -> dict[str, Service]:
     """Return the services that start before the components, in this order."""
     services: dict[str, Service] = {}
     if ingesters.own is not None:
@@ -392,8 +388,6 @@ def _shared_services(
 
     services["runtime-config"] = Hooks(start_overrides, base.overrides.stop)
     services["store"] = base.store
-    if patterns is not None:
-        services["patterns"] = patterns
     if ingesters.cluster is not None:
         services |= ingesters.cluster.services()
     return services

@@ -4,11 +4,12 @@ from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
+import pyarrow as pa
 
-from loki_py.analysis.patterns.store import decode_pattern_file
 from loki_py.backup.local_checks import check_segment
 from loki_py.backup.staging import READ_BYTES
 from loki_py.base.encoding.framing import DamagedRange
+from loki_py.base.encoding.parquet_check import verify
 from loki_py.base.system.mapped_file import MappedFile
 from loki_py.chunks.block.reader import BlockFile
 from loki_py.deletion.requests import decode_request
@@ -85,7 +86,9 @@ def _check(folder: Path, place: str, ref: PackRef | None) -> None:
         if parts.kind == "index":
             decode_index_file(path.read_bytes())
         elif parts.kind == "patterns":
-            decode_pattern_file(path.read_bytes())
+            verify(
+                pa.py_buffer(path.read_bytes()), magic=b"lokipat1", what="pattern file"
+            )
         elif ref:
             check_pack(store, ref)
         else:

@@ -146,7 +146,7 @@ def _gone(
         return (place for place, is_added in _records(journals, name) if not is_added)
 
     recorded = manifest.journals if manifest else ()
-    # Patterns that wait for their upload have the same names, but leave no record.
+    # The local pattern files of 0.4.0 have the same names, but leave no record.
     objects = (each for each in comparison.former if each.startswith(f"{OBJECTS}/"))
     gone = added.union(filter(lasting_of, objects if manifest else ()))
     if "blocks" in recorded:

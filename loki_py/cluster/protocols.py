@@ -13,7 +13,6 @@ from loki_py.model.batch import EntryBatch
 from loki_py.model.group_batch import GroupBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Conditions
-from loki_py.model.pattern_rows import NO_ROWS, PatternRows
 from loki_py.model.selector_index import Followed
 from loki_py.scan.digests import NO_KEYS, Keys
 from loki_py.scan.fragments import Fragment
@@ -292,76 +291,6 @@ class EntryFeed(Protocol):
         ...
 
 
-@dataclass(frozen=True, slots=True)
-class PatternsInMemory:
-    """The pattern counts that one instance has in memory.
-
-    Attributes:
-        writer: the id of the instance.
-        rows: the counts; rows of the same stream, pattern and time add up.
-        covered: keys of objects whose rows are included in `rows`; the reader
-            must skip those objects.
-    """
-
-    writer: str
-    rows: PatternRows = field(default_factory=lambda: NO_ROWS)
-    covered: tuple[str, ...] = ()
-
-
-class PatternSource(Protocol):
-    """One instance that counts patterns."""
-
-    async def patterns(
-        self, tenant: str, matchers: Conditions, *, start_ns: int, end_ns: int
-    ) -> PatternsInMemory:
-        """Return the in-memory pattern counts for matching streams in [start, end).
-
-        Counts that have left memory are already in the object store.
-
-        Raises: Unavailable.
-        """
-        ...
-
-
-class PatternSources(Protocol):
-    """All instances that count patterns."""
-
-    async def patterns(
-        self, tenant: str, matchers: Conditions, *, start_ns: int, end_ns: int
-    ) -> WithWarnings[Sequence[PatternsInMemory]]:
-        """Return each instance's counts; replicas count the same lines.
-
-        Raises: Unavailable if too many instances do not respond.
-        """
-        ...
-
-
-class ReadSource(EntrySource, PatternSource, Protocol):
-    """The calls that a replicated read makes to each ingester."""
-
-
-class PatternCounter(PatternSource, Protocol):
-    """Counts the patterns of the lines that an ingester stores."""
-
-    def offer(self, group: GroupBatch) -> None:
-        """Take a sample of a group that was stored; returns at once."""
-        ...
-
-    async def persist(self) -> None:
-        """Write all counts to object storage.
-
-        Raises: OSError, Unavailable.
-        """
-        ...
-
-    async def evict(self, tenant: str) -> None:
-        """Write a tenant's counts to object storage and drop its local patterns.
-
-        Raises: OSError, Unavailable.
-        """
-        ...
-
-
 class LocalCopies(Protocol):
     """The entries that one ingester, or all of them, hold outside the object store.
 
@@ -392,5 +321,5 @@ class LocalCopies(Protocol):
         ...
 
 
-class ServedIngester(IngesterClient, EntryFeed, PatternSource, LocalCopies, Protocol):
+class ServedIngester(IngesterClient, EntryFeed, LocalCopies, Protocol):
     """The full interface that one ingester serves to other components."""

@@ -11,6 +11,6 @@ Reading order:
 - `process` starts a child process, which runs `external_sort`, `output`, `rewrite`,
   `workspace`, `merging`, `conflicts` and `index_jobs`.
 - In the server: `installations`, `holds`, `disk_share`, `policy`, `cleaning`,
-  `reports`, `tenant`, `preview`, `service`.
+  `pattern_files`, `reports`, `tenant`, `preview`, `service`.
 - For the command line: `verify`.
 """

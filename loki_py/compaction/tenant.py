@@ -35,6 +35,7 @@ from loki_py.compaction.index_jobs import (
     summarize,
 )
 from loki_py.compaction.merging import MergeJob, drop_files, merge_files
+from loki_py.compaction.pattern_files import PatternScrubber
 from loki_py.compaction.policy import AgeClock, CompactionPolicy
 from loki_py.compaction.process import JobRunner
 from loki_py.compaction.reports import Report
@@ -48,7 +49,6 @@ from loki_py.errors import CorruptData, NotReady, ObjectNotFound
 from loki_py.model.tombstones import FOR_EVER, Retention, Tombstones
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.inventory import keys_of, problem_of
-from loki_py.storage.removal import Reason
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -75,20 +75,6 @@ class TenantLost(Exception):
     """The tenant has moved to another compactor, which does the rest of the work."""
 
 
-class PatternFiles(Protocol):
-    """The stored log patterns, which contain text from log lines. Blocking."""
-
-    def scrub(self, tenant: str, tombstones: Tombstones, *, before_ns: int = 0) -> None:
-        """Delete the patterns of removed lines, and of the days before `before_ns`."""
-        ...
-
-    def plan(
-        self, tenant: str, tombstones: Tombstones, *, before_ns: int = 0
-    ) -> Sequence[tuple[str, Reason]]:
-        """Return the objects that `scrub` would remove."""
-        ...
-
-
 class LakeTables(Protocol):
     """The tables through which other query engines read the live packs. Blocking."""
 
@@ -113,7 +99,7 @@ class CompactorContext:
     jobs: JobRunner
     policy: CompactionPolicy
     copies: LocalCopies
-    patterns: PatternFiles
+    patterns: PatternScrubber
     clock: Clock
     closed_ns: int
     delay_ns: int

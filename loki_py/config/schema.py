@@ -381,9 +381,9 @@ class FrontendConfig(Section):
 
 
 class PatternsConfig(Section):
-    """`pattern_ingester`: whether to find patterns in pushed lines."""
+    """`pattern_ingester`: whether `/loki/api/v1/patterns` is served."""
 
-    enabled: bool = False
+    enabled: bool = True
 
 
 class OperationalConfig(Section):
@@ -505,6 +505,7 @@ class Config(Section):
 
     @property
     def pattern_directory(self) -> str:
+        """Where releases up to 0.4.0 kept counts until their upload."""
         return self._below_prefix("patterns")
 
     @property

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Protocol
 
 from loki_py.base.runtime.clock import Clock
-from loki_py.cluster.protocols import PatternCounter, PushResult
+from loki_py.cluster.protocols import PushResult
 from loki_py.config.schema import IngesterConfig
 from loki_py.errors import NotReady, Overloaded, Unavailable
 from loki_py.ingester.admission import AdmissionRules, admit
@@ -43,7 +43,6 @@ class Intake:
     """The write path of an ingester.
 
     Attributes:
-        patterns: None if pattern detection is turned off.
         claims: None outside a cluster.
         is_open: whether pushes are accepted.
         disk_error: why the disk has no room for pushes; empty if it has.
@@ -54,7 +53,6 @@ class Intake:
     wal: Log
     cutter: Cutter
     tails: Tails
-    patterns: PatternCounter | None
     claims: Claimant | None
     config: IngesterConfig
     metrics: IngesterMetrics
@@ -79,8 +77,6 @@ class Intake:
         unclaimed = await self.claims.cover(oldest_ns) if self.claims else ()
         if group.kind is PushKind.LIVE:
             self.tails.publish(admitted.group)
-            if self.patterns is not None:
-                self.patterns.offer(admitted.group)
         return _failing(unclaimed, group, admitted.result)
 
     def seal_if_due(self, now_ns: int) -> None:

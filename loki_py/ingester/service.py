@@ -23,8 +23,6 @@ from loki_py.base.runtime.tasks import end_task, supervise
 from loki_py.base.time_units import NS_PER_S
 from loki_py.cluster.protocols import (
     OnDecided,
-    PatternCounter,
-    PatternsInMemory,
     PushResult,
     Selection,
     Subscription,
@@ -101,8 +99,6 @@ class Ingester:
 
     Args:
         disk: the WAL's system calls; tests pass ones that fail.
-        patterns: counts the patterns of stored lines; None if pattern detection is
-            turned off.
         ownership: see `AdmissionRules`.
         claims: None outside a cluster.
         write_packs: None without workers.
@@ -117,13 +113,11 @@ class Ingester:
         clock: Clock,
         metrics: IngesterMetrics,
         disk: Disk | None = None,
-        patterns: PatternCounter | None = None,
         ownership: OwnershipOf = owns_everything,
         claims: Claimant | None = None,
         write_packs: WriteElsewhere | None = None,
     ) -> None:
         self._claims = claims
-        self._patterns = patterns
         self._settings = settings
         self._config = config = settings.config
         self._clock = clock
@@ -207,7 +201,7 @@ class Ingester:
             delay_ns=settings.erase_delay_ns,
         )
         self._eviction = Eviction(
-            self._cutter, blocks, self._flushes, hot_tier, self._damaged, self._patterns
+            self._cutter, blocks, self._flushes, hot_tier, self._damaged
         )
 
     def _connect_pushes(self) -> None:
@@ -220,7 +214,6 @@ class Ingester:
             wal=self._wal,
             cutter=self._cutter,
             tails=self._tails,
-            patterns=self._patterns,
             claims=self._claims,
             config=config,
             metrics=self._metrics,
@@ -412,16 +405,6 @@ class Ingester:
         found = index.names(refs) if name is None else index.values(name, refs)
         return WithWarnings(found, self.missing)
 
-    async def patterns(
-        self, tenant: str, matchers: Conditions, *, start_ns: int, end_ns: int
-    ) -> PatternsInMemory:
-        """Return the patterns that are not stored yet; see `PatternSource`."""
-        if self._patterns is None:
-            return PatternsInMemory("")
-        return await self._patterns.patterns(
-            tenant, matchers, start_ns=start_ns, end_ns=end_ns
-        )
-
     def tail(self, tenant: str) -> Subscription:
         """Subscribe to new durable entries; see `cluster.protocols.EntryFeed`."""
         return self._tails.subscribe(tenant)
@@ -431,8 +414,6 @@ class Ingester:
         self._cutter.seal()
         await self._cutter.drained()
         await self._flushes.flush_all(successors)
-        if self._patterns is not None:
-            await self._patterns.persist()
 
     async def evict(
         self, tenant: str, *, start_ns: int, end_ns: int, token: str

@@ -4,6 +4,6 @@ Entries: `tenants`, `labels`, `matchers`, `value_matching`, `label_policy`,
 `selector_index`, `stream_list`, `batch`, `joined_batch`, `arrow_batch`, `group_batch`,
 `runs`, `label_maps`, `levels`, `entry_queue`. Outcomes: `results`, `backfill`,
 `ui_links`, `partial_responses`. Stored data: `object_keys`, `chunk_refs`,
-`segment_refs`, `rollups`, `pattern_rows`, `tombstones`.
+`segment_refs`, `rollups`, `tombstones`.
 For operators: `problems`, `process_status`, `refusals`.
 """

@@ -69,16 +69,6 @@ def index_key(tenant: str, *, now_ns: int, ulid: str, writer: str) -> str:
     return ObjectKey(tenant, "index", day_of(now_ns), ulid, writer).text
 
 
-def pattern_key(tenant: str, *, about_ns: int, ulid: str, writer: str) -> str:
-    """Return the key for an object of log patterns, under the day of `about_ns`."""
-    return ObjectKey(tenant, "patterns", day_of(about_ns), ulid, writer).text
-
-
-def pattern_day_prefix(tenant: str, *, about_ns: int) -> str:
-    """Return the key prefix that selects exactly one day's pattern objects."""
-    return f"{prefix_of(tenant, 'patterns')}{day_of(about_ns)}/"
-
-
 def day_prefix(tenant: str, kind: ObjectKind, timestamp_ns: int) -> str:
     """Return the key prefix for an object kind and day; later days sort higher."""
     return f"{prefix_of(tenant, kind)}{day_of(timestamp_ns)}/"

@@ -58,7 +58,7 @@ from loki_py.querier.shared_ranges import SharedRanges
 from loki_py.querier.sources.catalog import Selected, Sources
 from loki_py.querier.sources.federation import with_tenants_apart
 from loki_py.scan.evaluators import Evaluator
-from loki_py.scan.spec import ReadStats, Skipped
+from loki_py.scan.spec import ReadStats, Scan, Skipped
 from loki_py.scan.stream_numbers import distinct_streams
 
 T = TypeVar("T")
@@ -142,7 +142,7 @@ class Querier:
         """
         query = self._range_query(tenant, request)
         if self._forward is not None:
-            async with self._deadline(tenant):
+            async with self.deadline(tenant):
                 if found := await self._forward(tenant, request, self._sources):
                     return found
         return await self._response(tenant, query, explain=request.explain)
@@ -236,7 +236,7 @@ class Querier:
         Raises: RequestRejected, Unavailable.
         """
         groups, times = self._selection(tenant, request)
-        async with self._deadline(tenant):
+        async with self.deadline(tenant):
             found = [
                 await self._sources.labels(tenant, matchers, name=name, **times)
                 for matchers in groups
@@ -253,7 +253,7 @@ class Querier:
         Raises: RequestRejected, Unavailable.
         """
         groups, times = self._selection(tenant, request)
-        async with self._deadline(tenant):
+        async with self.deadline(tenant):
             found = [await self._sources.series(tenant, g, **times) for g in groups]
         lists = [each.value for each in found]
         series = await self.executor.call(
@@ -276,7 +276,7 @@ class Querier:
         return groups if span.start_ns <= span.end_ns else (), times
 
     @asynccontextmanager
-    async def _deadline(self, tenant: str) -> AsyncIterator[None]:
+    async def deadline(self, tenant: str) -> AsyncIterator[None]:
         """Raise QueryTimeout once the tenant's `query_timeout` has passed."""
         timeout_s = self._overrides.limits_of(tenant).query_timeout_ns / NS_PER_S
         try:
@@ -309,7 +309,7 @@ class Querier:
                 return await attempt(context)
 
         queued_ns = self._clock.monotonic_ns()
-        async with self._deadline(tenant), self.executor.admitted(tenant):
+        async with self.deadline(tenant), self.executor.admitted(tenant):
             began_ns = self._clock.monotonic_ns()
             self._metrics.queue_seconds.observe((began_ns - queued_ns) / NS_PER_S)
             value, outcomes = await self._sources.retrying(
@@ -325,6 +325,11 @@ class Querier:
             cost = cost.of_visible_streams()
         warnings = (warning for each in outcomes for warning in each.selected.gone)
         return value, cost, tuple(dict.fromkeys(warnings)) + self._warnings()
+
+    async def select(self, tenant: str, scan: Scan) -> Selected:
+        """Return what a scan would read. Raises: RequestRejected, Unavailable."""
+        async with self.deadline(tenant), self.executor.admitted(tenant):
+            return await self._sources.select(tenant, scan)
 
     async def scan(self, context: QueryContext, leaf: LeafScan) -> LeafOutcome:
         """Select, plan and execute one leaf; its evaluator then holds the result."""

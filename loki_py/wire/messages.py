@@ -525,10 +525,9 @@ def decode_message(data: Buffer, kind: type[Header]) -> tuple[Header, memoryview
 
 
 class PatternsResponse(msgspec.Struct):
-    """A `PatternsInMemory`. Payload: its rows, as an Arrow stream."""
+    """For queriers of release 0.4.0. Payload: an Arrow stream without rows."""
 
     writer: str
-    covered: list[str] = []
 
 
 class StatusRequest(msgspec.Struct):

@@ -27,7 +27,6 @@ from loki_py.errors import CorruptData, RequestRejected
 from loki_py.model.arrow_batch import ArrowBatch, BatchShape
 from loki_py.model.batch import METADATA_COLUMNS_MAX, EntryBatch, numbers_of
 from loki_py.model.labels import LabelSet
-from loki_py.model.pattern_rows import PatternRows, check_rows
 from loki_py.model.runs import StreamRuns
 from loki_py.scan.fragments import Fragment
 from loki_py.scan.range_digests import NO_DIGESTS, SHIFT_MIN, RangeDigests
@@ -214,17 +213,12 @@ def _check_streams(what: str, stream: Any, streams: Sequence[LabelSet]) -> None:
         raise CorruptData(f"{what} refers to stream {stream.max()} of {len(streams)}")
 
 
-def encode_patterns(rows: PatternRows) -> "pa.Buffer":
+def encode_no_patterns() -> "pa.Buffer":
+    """Return an empty table with the columns that release 0.4.0 expects."""
+    text = pa.dictionary(pa.int32(), pa.string())
+    types = dict.fromkeys(("stream", "level", "pattern"), text)
+    types |= {"time": pa.timestamp("ns", tz="UTC"), "lines": pa.float64()}
+    schema = pa.schema(pa.field(*each, nullable=False) for each in types.items())
     sink = pa.BufferOutputStream()
-    with pa.ipc.new_stream(sink, rows.schema, options=ipc_options()) as stream:
-        stream.write_table(rows.unify_dictionaries().combine_chunks())
+    pa.ipc.new_stream(sink, schema, options=ipc_options()).close()
     return sink.getvalue()
-
-
-def decode_patterns(payload: memoryview) -> PatternRows:
-    try:
-        with pa.ipc.open_stream(pa.py_buffer(payload)) as stream:
-            rows = stream.read_all()
-    except (pa.ArrowException, OSError) as error:
-        raise CorruptData(f"rows of patterns do not parse: {error}") from error
-    return check_rows(rows)

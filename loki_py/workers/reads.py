@@ -18,7 +18,6 @@ from loki_py.base.runtime.scheduler import FairSemaphore, Job
 from loki_py.cluster.protocols import (
     EntrySource,
     InstanceLost,
-    PatternSources,
     Selection,
     no_arrivals,
 )
@@ -51,7 +50,6 @@ class ReadCalls:
     """
 
     sources: Mapping[View, EntrySource]
-    pattern_sources: Mapping[View, PatternSources]
     on_lost: Callable[[str], None] | None
     on_damaged: Callable[[int], bool]
     store_check: Callable[[], bool]
@@ -76,9 +74,8 @@ class ReadCalls:
         )
 
     async def listed(self, view: View, method: str, *args: Any, **options: Any) -> Any:
-        """Call `series`, `labels` or `patterns`."""
-        sources = self.pattern_sources if method == "patterns" else self.sources
-        return await getattr(sources[view], method)(*args, **options)
+        """Call `series` or `labels`."""
+        return await getattr(self.sources[view], method)(*args, **options)
 
     async def relay(
         self, instance_id: str, method: str, request: Any, payload: bytes
@@ -113,7 +110,7 @@ class RelayedPeer:
 
 @dataclass(frozen=True, slots=True)
 class MainSource:
-    """The worker's end; an `EntrySource` and `PatternSources`."""
+    """The worker's end; an `EntrySource`."""
 
     calls: ReadCalls
     references: References
@@ -157,6 +154,3 @@ class MainSource:
 
     async def labels(self, *args: Any, **options: Any) -> Any:
         return await self.calls.listed(self.view, "labels", *args, **options)
-
-    async def patterns(self, *args: Any, **options: Any) -> Any:
-        return await self.calls.listed(self.view, "patterns", *args, **options)

@@ -61,10 +61,6 @@ class Ring:
         found, _ = await self._ingesters.source.labels(*given, **named)
         return WithWarnings(found, self._warnings())
 
-    async def patterns(self, *given, **named):
-        found, _ = await self._ingesters.patterns.patterns(*given, **named)
-        return WithWarnings(found, self._warnings())
-
 
 @pytest.fixture
 def absent(monkeypatch):
@@ -75,7 +71,7 @@ def absent(monkeypatch):
     def strict(*given, **named):
         real.append(ingesters_of(*given, **named))
         ring = Ring(real[-1], allows_partial=False)
-        return replace(real[-1], source=ring, patterns=ring)
+        return replace(real[-1], source=ring)
 
     def with_view(*given, **named):
         component = component_of(*given, **named)

@@ -10,7 +10,7 @@ from loki_py.compaction.service import IDLE_ROUNDS
 from loki_py.compaction.verify import findings_of, rebuild_index
 from loki_py.errors import UnknownVersion
 from loki_py.index import files
-from loki_py.model.object_keys import pattern_key
+from loki_py.model.object_keys import day_of
 
 
 def findings(world):
@@ -103,7 +103,7 @@ async def test_expired_pattern_files_are_deleted_after_the_delay(world):
     for age in (3, 4):
         at_ns = NOON - age * DAY
         ulid = ulid_of(at_ns, bytes(10))
-        world.store.put(pattern_key("t", about_ns=at_ns, ulid=ulid, writer="i"), b"")
+        world.store.put(f"t/patterns/{day_of(at_ns)}/{ulid}-i.parquet", b"")
     world.set_limits(retention_period="24h")
 
     await world.run()

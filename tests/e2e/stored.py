@@ -11,6 +11,7 @@ results. `stored_formats.py` writes archives that also have the later formats.
 import json
 import sys
 import tarfile
+from collections import Counter
 from pathlib import Path
 
 from fakes.waiting import until
@@ -92,8 +93,18 @@ def responses_of(server):
                 data = api.get(path, **params).data()
                 rows = data["result"] if isinstance(data, dict) else data
                 rows.sort(key=json.dumps)
+                if path.endswith("/patterns"):
+                    rows = lines_by_level(rows)
                 found[f"{tenant} {path} {params.get('query', '')}"] = rows
     return found
+
+
+def lines_by_level(patterns):
+    """Return what does not depend on how a release groups lines into patterns."""
+    counts = Counter()
+    for each in patterns:
+        counts[each["level"]] += sum(count for _, count in each["samples"])
+    return counts
 
 
 def write(name):

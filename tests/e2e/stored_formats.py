@@ -185,7 +185,6 @@ def requests():
         *((ranged, {**span, "step": 3600, "query": query}) for query in metrics),
         ("/loki/api/v1/label/hour/values", span),
         ("/loki/api/v1/series", {**span, "match[]": '{app=~".+"}'}),
-        ("/loki/api/v1/patterns", {**span, "query": '{app="web", hour="33"}'}),
     ]
 
 

@@ -5,7 +5,16 @@ import json
 import pytest
 from fakes.archives import extract
 from harness import Api, Server
-from stored import APPS, ARCHIVES, LINES, SETTINGS, TENANTS, push, responses_of
+from stored import (
+    APPS,
+    ARCHIVES,
+    LINES,
+    SETTINGS,
+    TENANTS,
+    lines_by_level,
+    push,
+    responses_of,
+)
 
 
 @pytest.mark.parametrize("release", ["6e3e39f"])
@@ -17,6 +26,7 @@ def test_data_of_an_earlier_version_gives_the_same_results(release, tmp_path):
     """
     extract(ARCHIVES / f"{release}.tar.gz", tmp_path)
     wanted = json.loads((tmp_path / "answers.json").read_text(encoding="utf-8"))
+    wanted |= {k: lines_by_level(v) for k, v in wanted.items() if "/patterns" in k}
     with Server(SETTINGS, directory=tmp_path) as server:
         server.start()
         assert responses_of(server) == wanted
@@ -36,9 +46,4 @@ def test_data_of_an_earlier_version_gives_the_same_results(release, tmp_path):
         assert {day["duplicates"] for day in done["days"]} == {2 * len(APPS) * LINES}
         assert {day["problem"] for day in done["days"]} == {""}
         assert done["set_aside"] == []
-        assert without_patterns(responses_of(server)) == without_patterns(wanted)
-
-
-def without_patterns(results):
-    """Drop the pattern results, because patterns count duplicate lines too."""
-    return {key: rows for key, rows in results.items() if "/patterns" not in key}
+        assert responses_of(server) == wanted

@@ -3,6 +3,7 @@
 import json
 import shutil
 import subprocess
+from functools import partial
 
 import cramjam
 import pyarrow.parquet as pq
@@ -37,7 +38,6 @@ from launcher.member import PROGRAM
 
 FRAME_HEADER_BYTES = 16
 SAMPLES_HEADER_BYTES = FRAME_HEADER_BYTES + 12
-DELETED_PATTERNS = 'shop /loki/api/v1/patterns {app="web", hour="33"}'
 
 
 @pytest.fixture(params=["a370f99", "f25f94c5", "c6be589c", "6369808a", "fefeb418"])
@@ -63,6 +63,21 @@ def test_archived_packs_have_promoted_fields_rollups_and_bloom_filters(stored):
     assert kinds == {True, False}  # Bloom filters of flushed and of merged packs
 
 
+def recorded_responses(recorded):
+    """Leave out the patterns, in which those releases counted deleted lines."""
+    return {k: v for k, v in recorded["responses"].items() if "/patterns" not in k}
+
+
+def check_patterns(server):
+    """Assert that the patterns count exactly the lines that a query returns."""
+    params = {"query": '{app="web", hour="33"}', "start": START_NS, "end": WRITTEN_NS}
+    get = partial(send, server, "shop", "GET", **params)
+    patterns = get("/loki/api/v1/patterns").data()
+    streams = get("/loki/api/v1/query_range", limit=10_000).data()["result"]
+    counted = sum(count for each in patterns for _, count in each["samples"])
+    assert counted == sum(len(each["values"]) for each in streams) > 0
+
+
 def test_lines_and_delete_requests_are_the_same_before_and_after_compaction(
     stored, release
 ):
@@ -74,7 +89,8 @@ def test_lines_and_delete_requests_are_the_same_before_and_after_compaction(
         server.prefix = clock.prefix
         with server:
             server.start()
-            assert responses_of(server) == recorded["responses"]
+            assert responses_of(server) == recorded_responses(recorded)
+            check_patterns(server)
             assert delete_requests(server, "shop") == recorded["deletes"]["shop"]
             # Release a370f99 enforced size limits through delete requests. Such a
             # request is ignored, because it would hide later pushes. The day that it
@@ -91,9 +107,10 @@ def test_lines_and_delete_requests_are_the_same_before_and_after_compaction(
                 done = json.loads(compact(server).body)
                 assert [day for day in done["days"] if day["problem"]] == []
                 assert done["set_aside"] == []
-            # Processing a delete request also deletes the patterns of its streams.
-            assert recorded["responses"][DELETED_PATTERNS]
-            wanted = recorded["responses"] | {DELETED_PATTERNS: []}
+            wanted = recorded_responses(recorded)
+            check_patterns(server)
+            assert not [*server.data.glob("chunks/shop/patterns/*/*")]
+            assert not [*server.data.glob("patterns/**/*.parquet")]
             assert responses_of(server) == wanted
 
             server.settings["ingester.hot_tier_size"] = "0B"
@@ -118,7 +135,7 @@ def test_upgrade_gives_merged_packs_shapes_and_keeps_the_responses(stored):
 
             printed = [subprocess.check_output(command) for _ in range(2)]
 
-            assert responses_of(server) == recorded["responses"]
+            assert responses_of(server) == recorded_responses(recorded)
     new_packs = {*stored.glob("data/chunks/shop/packs/*/*")} - old_packs
     assert any("_loki_field_0" in pq.read_schema(pack).names for pack in old_packs)
     assert any(opened(pack.read_bytes()).footer.shapes for pack in new_packs)
@@ -200,7 +217,7 @@ def test_backup_is_restored_as_it_is_and_after_an_update(stored, is_updated):
         server.prefix = MovedClock(stored, WRITTEN_NS + 60 * NS_PER_S).prefix
         server.start()
 
-        assert responses_of(server) == recorded["responses"]
+        assert responses_of(server) == recorded_responses(recorded)
         assert delete_requests(server, "shop") == recorded["deletes"]["shop"]
         assert rules_of(server) == recorded["rules"]
         assert send(server, "shop", "GET", "/loki/api/v1/views").data() == [VIEW]

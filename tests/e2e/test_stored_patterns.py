@@ -1,4 +1,4 @@
-"""Patterns are counted during ingestion and survive a flush, a stop and a kill."""
+"""Patterns need no setting and no files, and survive a flush, a stop and a kill."""
 
 import time
 
@@ -6,7 +6,6 @@ from fakes.waiting import until
 from harness import Api, Server
 
 NS_PER_S = 1_000_000_000
-SETTINGS = {"pattern_ingester.enabled": "true"}
 
 
 def patterns(server, start_ns):
@@ -31,9 +30,9 @@ def push(server, numbers):
 
 
 def test_patterns_outlive_flush_stop_and_kill():
-    """Each line is counted once, whether its pattern count is flushed or not."""
+    """Each line is counted once, whether it is flushed or not."""
     start_ns = time.time_ns() - 60 * NS_PER_S
-    with Server(SETTINGS) as server:
+    with Server() as server:
         server.start()
         push(server, range(100, 120))
         wanted = {"order <_> took <_> ms": 20}
@@ -50,4 +49,4 @@ def test_patterns_outlive_flush_stop_and_kill():
         server.kill()
         server.start()
         assert patterns(server, start_ns) == wanted
-        assert [path.name for path in server.data.glob("chunks/*/patterns/*")]
+        assert not [*server.data.rglob("patterns")]

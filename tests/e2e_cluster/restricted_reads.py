@@ -223,10 +223,6 @@ class Scenario:
             assert any(self.is_visible(t, self.streams[named]) for t in tenants)
             return
         assert got.status_code == 200, (what, got.text)
-        if what[1] == f"{API}/patterns":  # their counts are estimates
-            named = [set(re.findall(r"field_\d+", each.text)) for each in (got, wanted)]
-            assert named[0] == named[1], what
-            return
         data = got.json().get("data")
         if isinstance(data, dict) and "stats" in data:
             check_reveals_no_reading(data["stats"])

@@ -8,9 +8,9 @@ from fakes.flushes import flush, rows_stored
 from fakes.memory_store import MemoryStore
 from prometheus_client import CollectorRegistry
 
-from loki_py.analysis.patterns.scrub import PatternScrubber
 from loki_py.compaction.holds import Holds
 from loki_py.compaction.installations import Installations
+from loki_py.compaction.pattern_files import PatternScrubber
 from loki_py.compaction.policy import CompactionPolicy
 from loki_py.compaction.reports import CompactorMetrics
 from loki_py.compaction.retention_rules import ActiveRetentionRules

@@ -2,7 +2,7 @@
 
 Reading order: `service` draws random rows with a `reservoir`, in `strata`, and `sample`
 turns the rows into tables. `fields` and `patterns` summarize a sample, with the help of
-`templates` and `error_texts`. `conditions` prints the LogQL filter for each result.
+`error_texts`. `conditions` prints the LogQL filter for each result.
 `traces` has the queries that find one request.
 
 "What changed?": `features` and `numbers` list what lines have in common, with the

@@ -4,7 +4,8 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Literal
 
-from loki_py.analysis.insights.templates import REST_MARK, pattern_of, regex_of
+from loki_py.analysis.patterns.messages import REST_MARK
+from loki_py.analysis.patterns.templates import pattern_of, regex_of
 from loki_py.logql.printer import writable_label
 from loki_py.model.labels import quote
 

@@ -11,14 +11,9 @@ from dataclasses import dataclass, replace
 import polars as pl
 
 from loki_py.analysis.insights.conditions import Condition
-from loki_py.analysis.insights.templates import (
-    ANY_TEXT,
-    REST_MARK,
-    masked,
-    messages_of,
-    templates_of,
-)
 from loki_py.analysis.insights.traceback_forms import FRAME, exception_in
+from loki_py.analysis.patterns.messages import REST_MARK, masked, messages_of
+from loki_py.analysis.patterns.templates import ANY_TEXT, templates_of
 from loki_py.model.batch import EntryBatch
 
 ERRORS_MAX = 20

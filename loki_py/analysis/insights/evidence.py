@@ -15,8 +15,9 @@ import numpy as np
 import polars as pl
 
 from loki_py.analysis.insights.features import Features
-from loki_py.analysis.insights.patterns import INTERVALS, intervals_of
+from loki_py.analysis.insights.patterns import intervals_of
 from loki_py.analysis.insights.sample import Sample
+from loki_py.analysis.scans import INTERVALS
 from loki_py.logql.exec.frame import Mask, Rows, true_in
 from loki_py.model.results import Floats
 

@@ -19,8 +19,9 @@ from loki_py.analysis.insights.fields import (
 )
 from loki_py.analysis.insights.numbers import RISES_WITH_TIME, Outliers, outliers_of
 from loki_py.analysis.insights.sample import Sample
-from loki_py.analysis.insights.templates import masked, messages_of, templates_of
 from loki_py.analysis.insights.tracebacks import tracebacks_in
+from loki_py.analysis.patterns.messages import masked, messages_of
+from loki_py.analysis.patterns.templates import templates_of
 from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.logql.exec.frame import Mask, Rows, true_in
 from loki_py.model.levels import ERROR_LEVELS

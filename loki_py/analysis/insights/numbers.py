@@ -17,7 +17,7 @@ from loki_py.analysis.insights.conditions import Condition, Operator, message_re
 from loki_py.analysis.insights.fields import SampledField, quantiles_of
 from loki_py.analysis.insights.reservoir import SERVICE
 from loki_py.analysis.insights.sample import with_numbers
-from loki_py.analysis.insights.templates import NUMBER, numbers_in, with_number_marked
+from loki_py.analysis.patterns.templates import NUMBER, numbers_in, with_number_marked
 from loki_py.logql.exec.frame import Rows
 
 HIGH_QUANTILES = [0.9, 0.99]

@@ -8,20 +8,30 @@ import polars as pl
 from loki_py.analysis.insights.conditions import Condition, filter_of
 from loki_py.analysis.insights.error_texts import error_patterns_of
 from loki_py.analysis.insights.sample import Sample, example_of, services_of
-from loki_py.analysis.insights.templates import messages_of, templates_of
+from loki_py.analysis.patterns.counts import NO_COUNTS
+from loki_py.analysis.patterns.messages import masked, messages_of
+from loki_py.analysis.patterns.templates import grouped
+from loki_py.analysis.scans import INTERVALS
 from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.logql.exec.frame import Rows
-
-INTERVALS = 20
-"""A pattern's lines are counted in this many equal parts of the range."""
 
 
 def top_patterns(sample: Sample, *, patterns_max: int) -> list[dict[str, Any]]:
     """Return the patterns with the most lines, in the API's format."""
     messages = messages_of(sample.lines["line"])
-    lines = sample.lines.with_columns(message=messages, template=templates_of(messages))
+    counted = (sample.counts or NO_COUNTS).unframed
+    templates = grouped(pl.concat([masked(messages), counted["masked"]]))
+    lines = sample.lines.with_columns(
+        message=messages,
+        template=templates[: len(messages)],
+        step=intervals_of(sample.lines, sample.start_ns, sample.end_ns),
+    )
     errors = error_patterns_of(lines, sample.cells)
-    lines = lines.with_columns(template=errors.keys.fill_null(lines["template"]))
+    lines = lines.with_columns(error=errors.keys)
+    if sample.counts and sample.is_sampled:
+        counted = counted.select("id", template=templates[len(messages) :])
+        lines = _with_counts(lines, sample.counts.lines.join(counted, "id"))
+    lines = lines.with_columns(template=pl.coalesce("error", "template"))
     sums = lines.group_by("template").agg(pl.sum("weight"))
     top = sums.sort("weight", "template", descending=[True, False]).head(patterns_max)
     return [
@@ -41,12 +51,31 @@ def intervals_of(lines: pl.DataFrame, start_ns: int, end_ns: int) -> Rows:
     return interval.astype(np.int64).clip(0, INTERVALS - 1)
 
 
+def _with_counts(lines: pl.DataFrame, counts: pl.DataFrame) -> pl.DataFrame:
+    """Replace sampled lines by the counts of their templates.
+
+    Only the sample shows errors. So the lines of a template with errors are retained,
+    with weights that add up to its count.
+    """
+    weight = pl.col("weight")
+    totals = counts.group_by("template").agg(total=weight.sum())
+    lines = lines.join(totals, "template", "left", maintain_order="left")
+    is_needed = pl.col("error").is_not_null() | pl.col("total").is_null()
+    factor = (pl.col("total") / weight.sum().over("template")).fill_null(1)
+    retained = lines.filter(is_needed.any().over("template"))
+    examples = lines.group_by("template").agg(pl.first("line"))
+    counts = counts.join(retained, "template", "anti").join(
+        examples, "template", "left"
+    )
+    return pl.concat([retained.with_columns(weight * factor), counts], how="diagonal")
+
+
 def _described(
     sample: Sample, condition: Condition, lines: pl.DataFrame
 ) -> dict[str, Any]:
     checkpoint()
     weights = lines["weight"].to_numpy()
-    interval = intervals_of(lines, sample.start_ns, sample.end_ns)
+    interval = lines["step"].to_numpy()
     levels = lines["level"].unique()
     return {
         "pattern": condition.value,
@@ -54,7 +83,7 @@ def _described(
         "share": float(weights.sum()) / sample.total,
         "level": levels[0] if len(levels) == 1 else "",
         "services": services_of(lines),
-        "example": example_of(lines),
+        "example": example_of(lines["line"].fill_null(condition.value).to_frame()),
         "counts": [round(each) for each in np.bincount(interval, weights, INTERVALS)],
         "filter": filter_of(condition),
         "exclude": filter_of(condition, negated=True),

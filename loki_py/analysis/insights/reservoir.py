@@ -6,17 +6,17 @@ most incidents. Each pool is stratified by service, and errors also by message, 
 a busy service or a frequent error does not displace the others.
 """
 
+import re
 from collections import Counter
 from dataclasses import dataclass, replace
 
 import numpy as np
-import polars as pl
 import pyarrow as pa
 
 from loki_py.analysis.insights.error_texts import rough_patterns_of
 from loki_py.analysis.insights.strata import Keys, leading, weights_of
 from loki_py.logql import ast
-from loki_py.logql.exec.frame import Mask, Rows, true_in
+from loki_py.logql.exec.frame import Mask, Rows
 from loki_py.logql.exec.log_leaf import filtering, surviving, with_used_streams
 from loki_py.logql.exec.stream_table import StreamTable, StreamTables
 from loki_py.model.batch import EntryBatch, joined
@@ -32,6 +32,7 @@ POOL_BYTES_MAX = 16 << 20
 ERRORS_FACTOR = 2
 """Up to this many times the sample's size, error lines are counted by message."""
 
+_is_error = re.compile(ERROR_LEVELS).match
 _KEY_MAX = np.iinfo(np.uint64).max
 
 
@@ -223,8 +224,9 @@ def _errors_in(batch: EntryBatch) -> Mask:
     if levels is None:
         return np.zeros(len(batch), np.bool_)
     coded = levels.dictionary_encode(null_encoding="encode")
-    is_error = pl.Series(coded.dictionary).str.contains(f"^(?:{ERROR_LEVELS})")
-    return true_in(is_error).take(np.asarray(coded.indices))
+    names = coded.dictionary.to_pylist()
+    is_error = np.array([bool(_is_error(each or "")) for each in names], np.bool_)
+    return is_error.take(np.asarray(coded.indices))
 
 
 def _keys_of(batch: EntryBatch, rows: Rows, table: StreamTable) -> Keys:

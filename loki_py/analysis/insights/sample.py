@@ -10,6 +10,7 @@ import numpy as np
 import polars as pl
 
 from loki_py.analysis.insights.reservoir import SERVICE, Drawn
+from loki_py.analysis.patterns.counts import Counts
 from loki_py.base.time_units import NS_PER_S
 from loki_py.logql import ast
 from loki_py.logql.exec.frame import Frame, Mask, true_in
@@ -67,6 +68,7 @@ class Sample:
             `number` (null for text; in seconds or bytes if the value has a unit) and
             `weight`.
         shares: the fraction of entries that was read for other lines and for errors.
+        counts: of all lines, in `scans.INTERVALS` steps; None if they were not counted.
     """
 
     start_ns: int
@@ -74,11 +76,12 @@ class Sample:
     lines: pl.DataFrame
     cells: pl.DataFrame
     shares: tuple[float, float]
+    counts: Counts | None = None
 
     @property
     def total(self) -> float:
         """The number of lines that the sample represents."""
-        return float(self.lines["weight"].sum())
+        return float((self.counts or self).lines["weight"].sum())
 
     @property
     def size_bytes(self) -> int:
@@ -99,6 +102,7 @@ def sample_of(
     start_ns: int,
     end_ns: int,
     shares: tuple[float, float],
+    counts: Counts | None = None,
 ) -> Sample:
     """Run the query's stages and the parsers on the drawn rows."""
     texts, cells = [pl.DataFrame(schema=_LINES)], [pl.DataFrame(schema=SCHEMA)]
@@ -120,7 +124,7 @@ def sample_of(
         values = found.filter(name=name).select("row", pl.col("value").alias(column))
         lines = lines.join(values, "row", "left", maintain_order="left")
     found = with_numbers(found).with_columns(weight=lines["weight"][found["row"]])
-    return Sample(start_ns, end_ns, lines.fill_null(""), found, shares)
+    return Sample(start_ns, end_ns, lines.fill_null(""), found, shares, counts)
 
 
 def services_of(lines: pl.DataFrame) -> list[str]:

@@ -5,7 +5,8 @@ The patterns also accept the escapes of a JSON string.
 
 import polars as pl
 
-from loki_py.analysis.insights.templates import REST_MARK, masked, regex_of
+from loki_py.analysis.patterns.messages import REST_MARK, masked
+from loki_py.analysis.patterns.templates import regex_of
 
 PREFIXES_MAX = 20
 

@@ -8,13 +8,14 @@ text of one service, holds for all of them, in the selection and in the baseline
 
 import polars as pl
 
-from loki_py.analysis.insights.templates import masked, templates_within
 from loki_py.analysis.insights.traceback_forms import (
     FRAME,
     WHOLE,
     exception_in,
     with_forms,
 )
+from loki_py.analysis.patterns.messages import masked
+from loki_py.analysis.patterns.templates import templates_within
 from loki_py.base.time_units import NS_PER_S
 
 NEAR_NS = NS_PER_S // 2

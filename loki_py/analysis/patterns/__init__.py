@@ -1,6 +1,5 @@
-"""Patterns: what recent lines have in common, detected as they arrive.
+"""Patterns: what lines have in common, derived when a query asks for them.
 
-Reading order: `tokens`, `drain` and `table` find and count patterns, `service` feeds
-them with pushed lines, `store` stores the counts, `querier` serves queries, `scrub`
-removes the patterns of deleted lines.
+Reading order: `messages` masks each line's message, `templates` groups the results,
+`counts` counts them in a scan, and `querier` serves Loki's route.
 """

@@ -1,51 +1,27 @@
-"""Query patterns: those that ingesters are counting, and those already stored.
+"""The patterns of Loki's API: each has a level and a curve, and works with `|>`."""
 
-One ingester's counts are spread over its memory and several files. Each line is counted
-in only one of these places, so the counts are summed. Replicas count the same lines, so
-the highest count among the ingesters is taken. But if a stream was spread over more
-ingesters than it has replicas, no ingester saw all its lines. Then the sum over all
-ingesters, divided by the replication factor, is higher and is used instead.
-
-Ingesters are queried first and the store is listed after. Counts stored in between
-appear in both, so each ingester names the files that its response covers, and those
-files are skipped.
-"""
-
-import asyncio
-import math
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
+from functools import partial
 
-import numpy as np
-import numpy.typing as npt
-import pyarrow as pa
+import polars as pl
 
-from loki_py.analysis.patterns.store import PatternStore
-from loki_py.analysis.patterns.tokens import WILDCARD
-from loki_py.base.runtime.scheduler import FairSemaphore
-from loki_py.cluster.protocols import (
-    PatternsInMemory,
-    PatternSource,
-    PatternSources,
-    WithWarnings,
-)
-from loki_py.deletion.active import ActiveTombstones
+from loki_py.analysis.patterns.counts import Counts, Steps, counted
+from loki_py.analysis.patterns.messages import line_pattern_of
+from loki_py.analysis.patterns.templates import grouped
+from loki_py.analysis.scans import Scans
+from loki_py.base.time_units import NS_PER_S
 from loki_py.logql import ast
-from loki_py.logql.parser import parse_log_query
-from loki_py.model.batch import EntryBatch
-from loki_py.model.label_policy import UNRESTRICTED, LabelPolicy, restricted
-from loki_py.model.labels import LabelSet, labels_of_canonical
-from loki_py.model.matchers import Conditions, selects
-from loki_py.model.pattern_rows import SPAN_NS, PatternRows, live_rows
-from loki_py.model.tombstones import Tombstone, Tombstones
+from loki_py.model.matchers import Matcher
+from loki_py.querier.service import Querier
+from loki_py.scan.spec import TIMES_ONLY, Scan
 
-QUERIES_MAX = 4
-"""Maximum concurrent pattern queries; others wait."""
+STEP_NS_MIN = 10 * NS_PER_S
 
 PATTERNS_MAX = 5_000
 """Maximum patterns in a result; those with the fewest lines are left out."""
 
-_KEY = ["stream", "level", "pattern", "time"]
+_KEY = ("pattern", "level")
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,47 +39,27 @@ class Pattern:
 
 @dataclass(frozen=True, slots=True)
 class PatternResult:
-    """The result of a pattern query, sorted by descending line count.
-
-    Attributes:
-        missing: warnings about lost entries, and stored patterns that cannot be read.
-    """
+    """Patterns by descending line count, and warnings about missing entries."""
 
     patterns: Sequence[Pattern]
     missing: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
-class OneInstance:
-    """Gives a single process the interface of a cluster."""
-
-    source: PatternSource
-    warnings: Callable[[], Sequence[str]] = tuple
-
-    async def patterns(
-        self, tenant: str, matchers: Conditions, *, start_ns: int, end_ns: int
-    ) -> WithWarnings[Sequence[PatternsInMemory]]:
-        in_memory = await self.source.patterns(
-            tenant, matchers, start_ns=start_ns, end_ns=end_ns
-        )
-        return WithWarnings((in_memory,), self.warnings())
-
-
-@dataclass(frozen=True, slots=True)
 class PatternQuerier:
-    """Serves all tenants' pattern queries; hides what tombstones or the policy hide."""
+    """Serves the pattern queries of all tenants.
 
-    sources: PatternSources
-    store: PatternStore
-    tombstones: ActiveTombstones | None = None
-    replication_factor: float = math.inf
-    policy: LabelPolicy = field(default_factory=lambda: UNRESTRICTED)
-    _slots: FairSemaphore = field(default_factory=lambda: FairSemaphore(QUERIES_MAX))
+    Attributes:
+        left_out: called with the lines of the patterns that a result has no room for.
+    """
+
+    querier: Querier
+    left_out: Callable[[int], None]
 
     async def select(
         self,
         tenant: str,
-        matchers: Conditions,
+        matchers: Sequence[Matcher],
         *,
         start_ns: int,
         end_ns: int,
@@ -111,153 +67,42 @@ class PatternQuerier:
     ) -> PatternResult:
         """Return the patterns of matching streams in [start, end).
 
-        Raises: RequestRejected if the range is too large; Unavailable.
+        Raises: RequestRejected, Unavailable.
         """
-        matchers = restricted(matchers, tenant, self.policy)
-        async with self._slots.slot(tenant):
-            in_memory, warnings = await self.sources.patterns(
-                tenant, matchers, start_ns=start_ns, end_ns=end_ns
+        if start_ns == end_ns:
+            return PatternResult(())
+        scans = Scans(self.querier, tenant)
+        query = ast.LogQuery(tuple(matchers), ())
+        scan = Scan(query.matchers, start_ns, end_ns, TIMES_ONLY)
+        steps = Steps(0, max(step_ns, STEP_NS_MIN))
+        async with self.querier.deadline(tenant):
+            counts = await counted(scans, query, await scans.extent_of(scan), steps)
+            rank = partial(self._ranked, counts, steps.step_ns)
+            patterns = await self.querier.executor.call(rank, tenant=tenant)
+        return PatternResult(patterns, tuple(scans.warnings))
+
+    def _ranked(self, counts: Counts, step_ns: int) -> list[Pattern]:
+        messages = counts.unframed.filter(pl.col("masked") != "")
+        texts = map(line_pattern_of, messages["frame"], grouped(messages["masked"]))
+        patterns = messages.select("id", pattern=pl.Series([*texts], dtype=pl.String))
+        patterns = patterns.with_columns(number=pl.col("pattern").rank("dense"))
+        curves = (
+            counts.lines.join(patterns.drop("pattern"), "id")
+            .group_by("number", "level", "step")
+            .agg(pl.sum("weight"))
+            .sort("step")
+            .group_by("number", "level")
+            .agg(
+                total=pl.sum("weight").round(),
+                times=pl.col("step") * step_ns,
+                counts=pl.col("weight").round().cast(pl.Int64),
             )
-            stored, missing = await asyncio.to_thread(
-                self.store.read,
-                tenant,
-                matchers,
-                start_ns=start_ns,
-                end_ns=end_ns,
-                skip={key for each in in_memory for key in each.covered},
-            )
-            parts = [*((each.writer, each.rows) for each in in_memory), *stored]
-            if self.tombstones is not None:
-                await self.tombstones.prepare(tenant)
-                tombstones = self.tombstones.of(tenant)
-                tombstones = tombstones.within(start_ns=start_ns, end_ns=end_ns)
-                parts = await asyncio.to_thread(_live_parts, parts, tombstones)
-            found = await asyncio.to_thread(
-                merged_patterns,
-                parts,
-                step_ns=step_ns,
-                replication_factor=self.replication_factor,
-            )
-            return PatternResult(found, (*warnings, *missing))
-
-
-def _live_parts(
-    parts: Sequence[tuple[str, PatternRows]], tombstones: Tombstones
-) -> list[tuple[str, PatternRows]]:
-    return [(writer, without_deleted(rows, tombstones)) for writer, rows in parts]
-
-
-def merged_patterns(
-    parts: Sequence[tuple[str, PatternRows]],
-    *,
-    step_ns: int,
-    replication_factor: float = math.inf,
-) -> list[Pattern]:
-    """Merge the ingesters' counts into patterns, sorted by descending line count.
-
-    Args:
-        parts: pairs of an ingester's name and rows that it counted.
-        replication_factor: how many ingesters count each line, at most.
-    """
-    filled = [(writer, rows) for writer, rows in parts if len(rows)]
-    if not filled:
-        return []
-    table = pa.concat_tables([_plain(writer, rows) for writer, rows in filled])
-    by_writer = table.group_by([*_KEY, "writer"]).aggregate([("lines", "sum")])
-    by_stream = by_writer.group_by(_KEY).aggregate(
-        [("lines_sum", "max"), ("lines_sum", "sum")]
-    )
-    spread = by_stream["lines_sum_sum"].to_numpy() / replication_factor
-    step_ns = max(step_ns, SPAN_NS)
-    times = by_stream["time"].to_numpy()
-    steps = pa.table(
-        {
-            "pattern": by_stream["pattern"],
-            "level": by_stream["level"],
-            "time": times - times % step_ns,
-            "lines": np.maximum(by_stream["lines_sum_max"].to_numpy(), spread),
-        }
-    )
-    total = steps.group_by(["pattern", "level", "time"]).aggregate([("lines", "sum")])
-    return _patterns_of(total.sort_by("time"))
-
-
-def _plain(writer: str, rows: PatternRows) -> "pa.Table":
-    columns = {name: rows[name].cast(pa.string()) for name in _KEY[:3]}
-    columns["time"] = rows["time"].cast(pa.int64())
-    columns["lines"] = rows["lines"]
-    columns["writer"] = pa.repeat(writer, len(rows)).cast(pa.string())
-    return pa.table(columns)
-
-
-def _patterns_of(total: "pa.Table") -> list[Pattern]:
-    found: dict[tuple[str, str], list[tuple[int, int]]] = {}
-    lines = np.rint(total["lines_sum"].to_numpy()).astype(np.int64)
-    for pattern, level, time_ns, count in zip(
-        total["pattern"].to_pylist(),
-        total["level"].to_pylist(),
-        total["time"].to_pylist(),
-        lines.tolist(),
-        strict=True,
-    ):
-        found.setdefault((pattern, level), []).append((time_ns, count))
-    patterns = [Pattern(text, level, s) for (text, level), s in found.items()]
-    patterns.sort(key=lambda p: (-sum(n for _, n in p.samples), p.pattern, p.level))
-    return patterns[:PATTERNS_MAX]
-
-
-_ANYTHING = "\ue000"
-"""The stand-in for a wildcard when a pattern is tested against a line filter. No
-filter's text contains this character, but `.` matches it."""
-
-
-def without_deleted(rows: PatternRows, tombstones: Tombstones) -> PatternRows:
-    """Drop the rows whose lines are all known to be deleted or expired.
-
-    We have only the patterns, not the lines. So a delete request's filter hides a
-    pattern if the pattern's fixed text passes the filter. Patterns that only might
-    match are removed later, when the request is processed; see `scrub`.
-
-    Raises: CorruptData if the labels of a stream are invalid.
-    """
-    rows = live_rows(rows, tombstones)
-    for removal in tombstones.requests:
-        if removal.filter and len(rows):
-            rows = rows.filter(pa.array(~_deleted(rows, removal)))
-    return rows
-
-
-def _deleted(rows: PatternRows, removal: Tombstone) -> npt.NDArray[np.bool_]:
-    """Return for each row whether its lines pass the tombstone's filter."""
-    times_ns = rows["time"].cast(pa.int64()).to_numpy()
-    found: npt.NDArray[np.bool_] = times_ns < removal.end_ns
-    found &= times_ns + SPAN_NS > removal.start_ns
-    stages = parse_log_query(removal.filter, allows_any=True).stages
-    filters = [stage for stage in stages if isinstance(stage, ast.LineFilter)]
-    streams, stream = _dictionary_encoded(rows, "stream")
-    found &= np.array(
-        [selects(removal.matchers, labels_of_canonical(text)) for text in streams]
-    )[stream]
-    texts, text = _dictionary_encoded(rows, "pattern")
-    lines = [each.replace(WILDCARD, _ANYTHING) for each in texts]
-    zeros = np.zeros(len(lines), np.int64)
-    batch = EntryBatch(
-        (LabelSet.of({}),),
-        zeros.astype(np.uint32),
-        zeros,
-        pa.array(lines, pa.large_string()),
-    )
-    assert removal.passes is not None
-    passes = removal.passes(batch)
-    if any(stage.op.is_negative for stage in filters):
-        passes &= np.array([WILDCARD not in each for each in texts])
-    found &= passes[text]
-    return found
-
-
-def _dictionary_encoded(
-    rows: PatternRows, name: str
-) -> tuple[list[str], npt.NDArray[np.int32]]:
-    """Return the distinct strings of a column, and each row's index into them."""
-    codes = rows[name].cast(pa.string()).combine_chunks().dictionary_encode()
-    return codes.dictionary.to_pylist(), codes.indices.to_numpy()
+            .join(patterns.unique("number"), "number")
+            .sort(-pl.col("total"), *_KEY)
+        )
+        self.left_out(int(curves["total"][PATTERNS_MAX:].sum()))
+        shown = curves.head(PATTERNS_MAX).select(*_KEY, "times", "counts")
+        return [
+            Pattern(text, level, [*zip(*curve, strict=True)])
+            for text, level, *curve in shown.iter_rows()
+        ]

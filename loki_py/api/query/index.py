@@ -240,7 +240,7 @@ async def select_patterns(
     query: LogQl = "",
     step: Step = "",
 ) -> EncodedResponse:
-    """Patterns of recent and stored lines; 404 unless `pattern_ingester.enabled`."""
+    """The patterns of the lines of some streams, with their counts over time."""
     step_ns = parse_step(step, times.end_ns - times.start_ns)
     [matchers] = matcher_groups((query,))
     found = await patterns.select(

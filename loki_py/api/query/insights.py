@@ -99,6 +99,7 @@ async def sampled_patterns(
 ) -> EncodedResponse:
     """The most frequent patterns of a log query."""
     analysis = partial(top_patterns, patterns_max=limit)
+    request = replace(request, counts_messages=True)
     found = await insights.compute(tenant, analysis, request)
     return _response(found.warnings, **_sizes_of(*found.samples), patterns=found.items)
 

@@ -106,10 +106,6 @@ def _read_calls_of(base: Base, pool: WorkerPool, ingesters: Ingesters) -> ReadCa
             "partial": partial_source or ingesters.source,
             "backlog": ingesters.backlog_source,
         },
-        pattern_sources={
-            "complete": ingesters.patterns,
-            "partial": partial_source or ingesters.patterns,
-        },
         on_lost=ingesters.on_lost,
         on_damaged=own.note_damaged if own else lambda _: False,
         store_check=base.store.check,

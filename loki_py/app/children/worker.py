@@ -22,7 +22,7 @@ from loki_py.app.children.pool import IS_RUNNING, OWN_QUERIER, QUERIERS, mirror_
 from loki_py.app.deletion import deletion_of
 from loki_py.app.distributor import distributor_component
 from loki_py.app.environment import Environment
-from loki_py.app.ingester import Ingesters, Patterns, query_resources_of
+from loki_py.app.ingester import Ingesters, query_resources_of
 from loki_py.app.querier import ReadPath, querier_component
 from loki_py.app.security import security_of, sites_of
 from loki_py.app.stores import store_of
@@ -84,10 +84,9 @@ class WiredWorker:
         self.certificates = security.certificates.http
         self._ingesters = ingesters = self._ingesters_of(base)
         self._reads = reads = ReadPath(base, ingesters, deletion_of(base, None))
-        patterns = Patterns(base) if base.config.pattern_ingester.enabled else None
         self._panels = _panel_calls_of(ingesters, reads)
         router = PanelRouter(setup.number, self._peers)
-        querier = querier_component(base, ingesters, reads, patterns, router.forward)
+        querier = querier_component(base, ingesters, reads, router.forward)
         supervisor = Supervisor(base.registry, lambda _: self.stop())
         services, pushes = {"supervisor": supervisor, **querier.services}, {}
         if "distributor" in base.roles:
@@ -191,7 +190,6 @@ class WiredWorker:
             backlog_source=source_of("backlog"),
             partial_source=source_of("partial"),
             on_lost=calls.note_lost,
-            patterns=source_of("complete"),
             feed=MainFeed(main.proxy(FeedCalls)),
             tail_slots=main.proxy(TailSlots),
             executor=executor,

@@ -9,7 +9,6 @@ had in the previous release, which a test enforces, unless it never reads them.
 
 from collections.abc import Mapping
 
-from loki_py.analysis.patterns import store as pattern_store
 from loki_py.chunks.pack import format as pack_format
 from loki_py.cluster.protocols import CALLS
 from loki_py.cluster.transport import grpc_names
@@ -30,7 +29,6 @@ READS: Mapping[str, int] = {
     "index": files.FORMAT_VERSION,
     "messages": messages.VERSION,
     "packs": pack_format.FORMAT_VERSION,
-    "patterns": pattern_store.FORMAT_VERSION,
     "ring": encoding.VERSION,
     "rules": rule_store.VERSION,
     "store-marks": identity.VERSION,

@@ -1,4 +1,4 @@
-/* Build the Bloom filters of packs: hash n-grams and metadata values to keys, and set bits.
+/* Build the Bloom filters of packs: hash n-grams, ids and metadata values to keys, and set bits.
  * See chunks/pack/bloom_filters.py. Stored filters depend on every constant here.
  *
  * A key is skipped if it was written recently; other duplicates are harmless. */
@@ -129,6 +129,14 @@ static inline u64 mixed(u64 hash) {
     return hash ^ hash >> 32;
 }
 
+/* Add keys that are all in one partition, so that a search reads them together. */
+static inline u32 *add_keys_of(u32 *to, u64 hash) {
+    u32 partition = hash >> 58 << PARTITION_SHIFT;
+    for (int i = 0; i < KEYS_PER_VALUE; i++)
+        *to++ = partition | (hash = mixed(hash)) >> (64 - PARTITION_SHIFT);
+    return to;
+}
+
 static inline u64 hash_of(const struct strings *strings, u32 row, u64 seed) {
     const u8 *at = strings->text + (strings->offset[row] - strings->offset[0]);
     int left = strings->offset[row + 1] - strings->offset[row];
@@ -155,11 +163,42 @@ KERNEL(value_keys, struct pairs)(struct pairs *pairs) {
         if (seen[hash % SEEN] == hash)
             continue;
         seen[hash % SEEN] = hash;
-        u32 partition = hash >> 58 << PARTITION_SHIFT;
-        for (int i = 0; i < KEYS_PER_VALUE; i++)
-            *to++ = partition | (hash = mixed(hash)) >> (64 - PARTITION_SHIFT);
+        to = add_keys_of(to, hash);
     }
     *pairs->count = to - pairs->key;
+}
+
+enum { ID_DIGITS = 8, ID_STEP = 3 * STEP };
+
+struct ids {
+    const u8 *text;
+    u32 text_bytes;
+    u32 *key, *count;
+};
+
+static inline u64 hex_digits_at(const u8 *at) {
+    v128_t bytes = wasm_v128_load(at);
+    v128_t digits = wasm_u8x16_lt(wasm_i8x16_sub(bytes, all('0')), all(10));
+    v128_t letters = wasm_u8x16_lt(wasm_i8x16_sub(bytes | all(0x20), all('a')), all(6));
+    return wasm_i8x16_bitmask(digits | letters);
+}
+
+/* Hash each ID_DIGITS hexadecimal digits that follow another byte. The padding has no digits. */
+KERNEL(id_keys, struct ids)(struct ids *ids) {
+    u32 *to = ids->key;
+    for (const u8 *at = ids->text; at < ids->text + ids->text_bytes; at += ID_STEP) {
+        u64 is_hex = 0, word;
+        for (u32 i = 0; i <= ID_STEP; i += STEP)
+            is_hex |= hex_digits_at(at + i) << i;
+        u64 found = is_hex >> 1;
+        for (u32 length = 1; length < ID_DIGITS; length *= 2)
+            found &= found >> length;
+        for (found &= ~is_hex & ((1ull << ID_STEP) - 1); found; found &= found - 1) {
+            __builtin_memcpy(&word, at + __builtin_ctzll(found) + 1, ID_DIGITS);
+            to = add_keys_of(to, mixed(mixed(word | 0x2020202020202020)));
+        }
+    }
+    *ids->count = to - ids->key;
 }
 
 struct filter {

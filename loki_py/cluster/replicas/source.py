@@ -24,9 +24,8 @@ from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.lru import Lru
 from loki_py.base.time_units import NS_PER_S
 from loki_py.cluster.protocols import (
+    EntrySource,
     InstanceLost,
-    PatternsInMemory,
-    ReadSource,
     Selection,
     WithWarnings,
 )
@@ -73,7 +72,6 @@ class Suspects:
 
 T = TypeVar("T")
 
-PATTERNS_WARNING = "patterns may lack the latest counts of absent ingesters"
 """Counts are stored on a schedule of their own, so claims do not cover them."""
 
 
@@ -101,7 +99,7 @@ class ReplicatedSource:
     def __init__(
         self,
         ring: ReadRing,
-        client_of: Callable[[InstanceDesc], ReadSource],
+        client_of: Callable[[InstanceDesc], EntrySource],
         clock: Clock,
         *,
         claims: ClaimSource,
@@ -222,23 +220,6 @@ class ReplicatedSource:
             self._warnings(read, {n: each.warnings for n, each in found.items()}),
         )
 
-    async def patterns(
-        self, tenant: str, matchers: Conditions, *, start_ns: int, end_ns: int
-    ) -> WithWarnings[Sequence[PatternsInMemory]]:
-        """Return the ingesters' counts; see `PatternSources.patterns`."""
-        found, read = await self._responses(
-            lambda one: one.patterns(
-                tenant, matchers, start_ns=start_ns, end_ns=end_ns
-            ),
-            tenant,
-            end_ns,
-            wait_for_all=True,  # each ingester counts only part of a busy stream
-        )
-        warnings = self._warnings(read, {})
-        if replace(read.tracker, cleared=set()).outcome is not ReadOutcome.COMPLETE:
-            warnings += (PATTERNS_WARNING,)
-        return WithWarnings(tuple(found.values()), warnings)
-
     def _warnings(
         self, read: Collector[T], of_ingesters: Mapping[str, Sequence[str]]
     ) -> tuple[str, ...]:
@@ -250,7 +231,7 @@ class ReplicatedSource:
 
     async def _responses(
         self,
-        call: Callable[[ReadSource], Awaitable[T]],
+        call: Callable[[EntrySource], Awaitable[T]],
         tenant: str,
         end_ns: int,
         *,

@@ -21,7 +21,6 @@ from loki_py.cluster.protocols import (
     CALLS,
     InstanceLost,
     OnDecided,
-    PatternsInMemory,
     PushResult,
     Selection,
     Subscription,
@@ -49,7 +48,6 @@ from loki_py.wire.label_cache import LabelCache
 from loki_py.wire.messages import Header, decode_message, encode_message
 from loki_py.wire.payloads import (
     decode_labels,
-    decode_patterns,
 )
 
 LONG_CALLS_S_MAX = {
@@ -260,19 +258,6 @@ class GrpcIngester:
         with failures_of(self.instance_id):
             header, _ = await self._unary("Labels", request, wire.LabelsResponse)
         return WithWarnings(header.labels, header.missing)
-
-    async def patterns(
-        self, tenant: str, matchers: Conditions, *, start_ns: int, end_ns: int
-    ) -> PatternsInMemory:
-        request = wire.SeriesRequest.of(
-            tenant, matchers, start_ns=start_ns, end_ns=end_ns
-        )
-        with failures_of(self.instance_id):
-            header, payload = await self._unary(
-                "Patterns", request, wire.PatternsResponse
-            )
-            rows = await asyncio.to_thread(decode_patterns, payload)
-        return PatternsInMemory(header.writer, rows, tuple(header.covered))
 
     def tail(self, tenant: str) -> Subscription:
         return PolledSubscription(self, tenant, self._labels, self._releases)

@@ -22,7 +22,7 @@ from loki_py.wire.messages import encode_message
 from loki_py.wire.payloads import (
     decode_labels,
     encode_labels,
-    encode_patterns,
+    encode_no_patterns,
 )
 
 PUSHES_BYTES_MAX = 512 << 20
@@ -90,18 +90,9 @@ class IngesterCalls(ReadCalls):
         header = wire.SeriesResponse(len(found), list(missing))
         return encode_message(header, [encode_labels(found)])
 
-    async def patterns(self, request: wire.SeriesRequest, _: memoryview) -> bytes:
-        in_memory = await self._ingester.patterns(
-            request.tenant,
-            (*request.matchers, *request.restrictions),
-            start_ns=request.start_ns,
-            end_ns=request.end_ns,
-        )
-        header = wire.PatternsResponse(in_memory.writer, list(in_memory.covered))
-        rows = await self._leaves.call(
-            request.tenant, lambda: encode_patterns(in_memory.rows)
-        )
-        return encode_message(header, [rows])
+    async def patterns(self, _request: wire.SeriesRequest, _: memoryview) -> bytes:
+        """Tell a querier of release 0.4.0 that no counts wait here."""
+        return encode_message(wire.PatternsResponse(""), [encode_no_patterns()])
 
     async def labels(self, request: wire.LabelsRequest, _: memoryview) -> bytes:
         found, missing = await self._ingester.labels(

@@ -10,7 +10,6 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 
 from loki_py.base.runtime.logs import logger_of
-from loki_py.cluster.protocols import PatternCounter
 from loki_py.errors import LokiError
 from loki_py.ingester.blocks.cutter import Cutter
 from loki_py.ingester.blocks.damaged_files import DamagedFiles
@@ -38,7 +37,6 @@ class _Fence:
     """
 
     generation: int
-    patterns_evicted: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +48,6 @@ class Eviction:
     flushes: FlushScheduler
     hot_tier: HotTier
     damaged: DamagedFiles
-    patterns: PatternCounter | None
     _fences: dict[tuple[str, str], _Fence] = field(default_factory=dict)
 
     async def evict(
@@ -67,9 +64,6 @@ class Eviction:
             await self.cutter.drained()
             await self.cutter.delete_cut_segments()
             are_deleted = await self._delete_files(is_affected)
-            if self.patterns is not None and not fence.patterns_evicted:
-                await self.patterns.evict(tenant)
-                fence.patterns_evicted = True
             are_marked = await asyncio.to_thread(
                 self.damaged.mark, tenant, start_ns=start_ns, end_ns=end_ns
             )

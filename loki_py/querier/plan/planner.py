@@ -98,7 +98,8 @@ class LeafScan:
     Attributes:
         early_stop: None if all entries must be read.
         spec: lets other processes plan the same leaf; None if they cannot.
-        sampling: None if all entries are wanted.
+        sampling: None if all entries are wanted. It does not apply to rows whose
+            shapes replace their lines.
     """
 
     scan: Scan
@@ -147,7 +148,7 @@ class Planner:
         self._tombstones = TombstoneFilter(found.tombstones)
         most = COMPARED_PACKS_EARLY_MAX if leaf.stops_early else COMPARED_PACKS_MAX
         in_order = leaf.sorted_packs(found.packs)
-        if leaf.sampling:
+        if leaf.sampling and not self._shapes:
             in_order = [*filter(leaf.sampling.reaches, in_order)]
         self.packs = without_copies(in_order, stats, compared_max=most)
         overlaps = None if duplicates else Overlaps.of([*found.recent, *self.packs])
@@ -307,7 +308,9 @@ class Planner:
     @cached_property
     def _shapes(self) -> ShapeStep | None:
         scan = self._leaf.scan
-        if scan.shapes is None or not scan.columns.line or self._leaf.sampling:
+        if scan.shapes is None or not scan.columns.line:
+            return None
+        if self._leaf.sampling and not scan.shapes.replaces_lines:
             return None
         columns = replace(scan.columns, line=False)
         return ShapeStep(scan.shapes, columns, bool(self._found.relabel))

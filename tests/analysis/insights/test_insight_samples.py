@@ -8,7 +8,8 @@ from fakes.buckets import Bucket
 from fakes.entry_batches import batch_of
 from fakes.rigs.stored_entries import NOW, S
 
-from loki_py.analysis.insights import reservoir, service
+from loki_py.analysis import scans
+from loki_py.analysis.insights import reservoir
 from loki_py.analysis.insights.patterns import top_patterns
 from loki_py.analysis.insights.service import InsightQuerier, SampleRequest
 from loki_py.base.runtime.clock import ManualClock
@@ -45,8 +46,8 @@ def sampled():
 
 
 def read_at_most(monkeypatch, size_bytes):
-    monkeypatch.setattr(service, "WHOLE_BYTES_MAX", size_bytes)
-    monkeypatch.setattr(service, "SHARE_BYTES", size_bytes)
+    monkeypatch.setattr(scans, "WHOLE_BYTES_MAX", size_bytes)
+    monkeypatch.setattr(scans, "SHARE_BYTES", size_bytes)
 
 
 def steady(text="line {}"):

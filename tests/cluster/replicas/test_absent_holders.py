@@ -10,9 +10,8 @@ from fakes.ingesters import FakeIngester, batch_of, following, group_of
 from fakes.rings import instance
 
 from loki_py.base.runtime.clock import SystemClock
-from loki_py.cluster.protocols import PatternsInMemory
 from loki_py.cluster.replicas import collection
-from loki_py.cluster.replicas.source import PATTERNS_WARNING, ReplicatedSource
+from loki_py.cluster.replicas.source import ReplicatedSource
 from loki_py.cluster.status.tenants import TenantsStatus
 from loki_py.errors import IngestersAbsent, QuorumNotReached, Unavailable
 from loki_py.holders import affected
@@ -180,19 +179,6 @@ async def test_partial_read_has_what_is_there_and_names_the_absent(ring, missing
         "because these ingesters are absent: a, b"
     )
     assert (spared.missing, await ring.works("t")) == ((), False)
-
-
-async def test_patterns_say_that_claims_do_not_cover_them(ring):
-    async def patterns(*_, **__):
-        return PatternsInMemory("x")
-
-    for each in ring.ingesters.values():
-        each.patterns = patterns
-    whole = await ring.source.patterns("t", (), start_ns=0, end_ns=9)
-    ring.missing = "ab"
-    spared = await ring.source.patterns("t", (), start_ns=0, end_ns=9)
-
-    assert (whole.warnings, spared.warnings) == ((), (PATTERNS_WARNING,))
 
 
 async def lookups(ring, count):

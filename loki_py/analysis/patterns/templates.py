@@ -1,9 +1,9 @@
 """Group strings that differ only in their variable words, and print each group's regex.
 
-Words with digits are variable. Strings with the same punctuation form a group. A group
-is then split repeatedly at the word position that has the fewest distinct values, until
-all varying positions have many values and most positions are constant. A rare message
-thus keeps its own template.
+Masked strings with the same punctuation form a group. A group is then split repeatedly
+at the word position that has the fewest distinct values, until all varying positions
+have many values and most positions are constant. A rare message thus keeps its own
+template.
 """
 
 import re
@@ -12,12 +12,16 @@ from collections.abc import Iterator, Sequence
 
 import polars as pl
 
+from loki_py.analysis.patterns.messages import (
+    LETTER,
+    REST_MARK,
+    TEXT_CHARS_MAX,
+    WILDCARD,
+    WORD_MARK,
+    masked,
+)
 from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.model.matchers import literal_regex
-
-WILDCARD = "<_>"
-TEXT_CHARS_MAX = 400
-"""Strings are grouped by at most this many leading characters."""
 
 VARIANTS_MAX = 3
 """A word position becomes a wildcard only if the strings of a group have more than this
@@ -28,51 +32,34 @@ NUMBER = "number_in_text"
 
 TITLE_WORDS = 4
 
-# Private-use characters mark a number to extract, a variable word and a truncated tail.
-_NUMBER_MARK, _WORD_MARK, REST_MARK = "\U0010fffb", "\U0010fffc", "\U0010fffd"
-ANY_TEXT = _WORD_MARK + REST_MARK
+_NUMBER_MARK = "\U0010fffb"
+ANY_TEXT = WORD_MARK + REST_MARK
 _NUMBER = (
     rf"(?:[A-Za-z_]+:)?(?P<{NUMBER}>-?[0-9]+(?:\.[0-9]+)?(?:[nuµm]?s)?)[A-Za-z%/.:]*"
 )
-_LETTER = rf'[^ \t\r\n\f"=,;()\[\]{{}}\\{REST_MARK}]'
-_WORD = re.compile(f"({_LETTER}+)")
-_VARIABLE = rf"(\\[nrt])?{_LETTER}*[0-9{_WORD_MARK}{_NUMBER_MARK}]{_LETTER}*"
+_WORD = re.compile(f"({LETTER}+)")
 _PRINTED = str.maketrans(
-    {"\n": r"\n", "\r": r"\r", "\t": r"\t", _WORD_MARK: r"\S+", REST_MARK: ".*"}
+    {"\n": r"\n", "\r": r"\r", "\t": r"\t", WORD_MARK: r"\S+", REST_MARK: ".*"}
     | {_NUMBER_MARK: _NUMBER}
-)
-_QUOTED = r'"((?:[^"\\]|\\.)+)"'
-_MESSAGES = (
-    # These come first, because an error object before them may have a `message`.
-    rf'"(?:msg|@mt?)"\s*:\s*{_QUOTED}',
-    r'(?:"(?:message|_msg|log|event|body)"\s*:\s*|(?:^|\s)(?:msg|message|event)=)'
-    + _QUOTED,
 )
 
 _Words = tuple[str, ...]
 
 
-def messages_of(lines: pl.Series) -> pl.Series:
-    """Return the quoted message field of each line; the whole line if it has none."""
-    first, second = map(lines.str.extract, _MESSAGES)
-    return first.fill_null(second).fill_null(lines)
-
-
-def masked(texts: pl.Series) -> pl.Series:
-    """Return the beginning of each string, with the words that have digits marked."""
-    return _head(texts).str.replace_all(_VARIABLE, "${1}" + _WORD_MARK)
-
-
 def _head(texts: pl.Series) -> pl.Series:
     text = pl.col("text")
-    head = text.str.head(TEXT_CHARS_MAX).str.replace(f"{_LETTER}+$", "") + REST_MARK
+    head = text.str.head(TEXT_CHARS_MAX).str.replace(f"{LETTER}+$", "") + REST_MARK
     cut = pl.when(text.str.len_chars() > TEXT_CHARS_MAX).then(head).otherwise(text)
     return texts.to_frame("text").select(cut).to_series()
 
 
 def templates_of(texts: pl.Series, *, variants_max: int = VARIANTS_MAX) -> pl.Series:
     """Return the template of each string."""
-    marked = masked(texts)
+    return grouped(masked(texts), variants_max=variants_max)
+
+
+def grouped(marked: pl.Series, *, variants_max: int = VARIANTS_MAX) -> pl.Series:
+    """Return the template of each masked string."""
     groups: defaultdict[_Words, dict[_Words, str]] = defaultdict(dict)
     for text in marked.unique().to_list():
         parts = _WORD.split(text)
@@ -100,7 +87,7 @@ def templates_within(names: pl.Series, texts: pl.Series) -> pl.Series:
     found = found.join(
         pl.concat(templates), ["name", "text"], "left", maintain_order="left"
     )
-    rest = found["template"].str.strip_suffix(REST_MARK).str.strip_suffix(_WORD_MARK)
+    rest = found["template"].str.strip_suffix(REST_MARK).str.strip_suffix(WORD_MARK)
     return REST_MARK + found["name"] + rest + REST_MARK
 
 
@@ -117,10 +104,10 @@ def _clusters(
         checkpoint()
         columns = [set(column) for column in zip(*group, strict=True)]
         varying = [(len(each), at) for at, each in enumerate(columns) if len(each) > 1]
-        constant = sum(len(each) == 1 and _WORD_MARK not in each for each in columns)
+        constant = sum(len(each) == 1 and WORD_MARK not in each for each in columns)
         variants, at = min(varying)
         if variants > variants_max and constant > len(varying):
-            yield [_WORD_MARK if len(c) > 1 else c.pop() for c in columns], group
+            yield [WORD_MARK if len(c) > 1 else c.pop() for c in columns], group
             continue
         parts = defaultdict(list)
         for words in group:
@@ -130,7 +117,7 @@ def _clusters(
 
 def numbers_in(texts: pl.Series) -> pl.DataFrame:
     """Return the words that are numbers: `row`, `word` (its position) and `value`."""
-    words = _head(texts).str.extract_all(f"{_LETTER}+")
+    words = _head(texts).str.extract_all(f"{LETTER}+")
     return (
         words.to_frame("value")
         .with_columns(
@@ -152,7 +139,7 @@ def with_number_marked(template: str, word: int) -> tuple[str, str]:
 
 def pattern_of(template: str) -> str:
     """Return a template as users see it."""
-    return re.sub(f"{ANY_TEXT}|[{_WORD_MARK}{REST_MARK}]", WILDCARD, template)
+    return re.sub(f"{ANY_TEXT}|[{WORD_MARK}{REST_MARK}]", WILDCARD, template)
 
 
 def regex_of(template: str) -> str:

@@ -1,0 +1,112 @@
+"""Scan all lines of a query, or a share of them if they are many.
+
+These are ordinary scans, so limits and deletes apply, and clusters work, as for any
+query.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple, Protocol, TypeVar
+
+from loki_py.querier.context import QueryContext
+from loki_py.querier.plan.planner import LeafScan
+from loki_py.querier.plan.sampling import Sampling
+from loki_py.querier.service import LeafOutcome, Querier
+from loki_py.scan.evaluators import Evaluator
+from loki_py.scan.spec import Scan
+
+WHOLE_BYTES_MAX = 512 << 20
+"""A query that selects at most this many bytes of lines is scanned in full."""
+
+SHARE_BYTES = 192 << 20
+"""Of a larger one, a share of about this size is scanned. Packs are read beyond that,
+so that small services have rows throughout; see `querier/plan/sampling.py`."""
+
+INTERVALS = 20
+"""A share has rows in each of this many equal parts of the range."""
+
+ROW_BYTES = 256
+"""The assumed size of a line in an ingester that has not said how large its lines
+are."""
+
+WIDENING = 8
+"""If a share holds too few matching lines, the scan is repeated with one that is this
+many times as large."""
+
+
+class Collector(Evaluator[Any], Protocol):
+    """An evaluator of a share of the lines."""
+
+    @property
+    def rows_matched(self) -> int: ...
+
+    def collected(self) -> object:
+        """Free what only further rows would have needed."""
+        ...
+
+
+C = TypeVar("C", bound=Collector)
+
+
+class Extent(NamedTuple):
+    """The index's estimate of what a scan selects; all of it is in [start, end)."""
+
+    rows: int
+    line_bytes: int
+    start_ns: int
+    end_ns: int
+
+    @property
+    def share(self) -> float:
+        """The share of the lines that is worth reading."""
+        is_large = self.line_bytes > WHOLE_BYTES_MAX
+        return SHARE_BYTES / self.line_bytes if is_large else 1.0
+
+
+@dataclass(frozen=True, slots=True)
+class Scans:
+    """The scans of one request. Methods raise RequestRejected or Unavailable.
+
+    Attributes:
+        warnings: has those of all scans as its keys.
+    """
+
+    querier: Querier
+    tenant: str
+    warnings: dict[str, None] = field(default_factory=dict)
+
+    async def extent_of(self, scan: Scan) -> Extent:
+        found = await self.querier.select(self.tenant, scan)
+        recent = [f for each in found.tenants for f in each.recent]
+        every = [*recent, *(f for each in found.tenants for f in each.packs)]
+        recent_bytes = sum(f.line_bytes_max or f.rows_max * ROW_BYTES for f in recent)
+        return Extent(
+            sum(each.rows_max for each in every),
+            found.line_bytes + recent_bytes,
+            min((each.min_ns for each in every), default=scan.start_ns),
+            max((each.max_ns + 1 for each in every), default=scan.end_ns),
+        )
+
+    async def read(
+        self, scan: Scan, new: Callable[[float], C], share: float, *, rows_min: int = 0
+    ) -> C:
+        """Fill a collector from a share, or from more if too few rows match.
+
+        Args:
+            new: makes a collector for a share.
+        """
+
+        async def attempt(context: QueryContext) -> tuple[C, list[LeafOutcome]]:
+            collector = new(share)
+            sampling = Sampling(scan.start_ns, scan.end_ns, share, INTERVALS)
+            leaf = LeafScan(scan, collector, sampling=sampling if share < 1 else None)
+            outcome = await self.querier.scan(context, leaf)
+            await self.querier.executor.call(collector.collected)
+            return collector, [outcome]
+
+        while True:
+            filled, _, warnings = await self.querier.run(self.tenant, attempt)
+            self.warnings.update(dict.fromkeys(warnings))
+            if share >= 1 or filled.rows_matched >= rows_min:
+                return filled
+            share = min(1.0, share * WIDENING)

@@ -1,0 +1,42 @@
+"""The pattern files of earlier releases do not outlive their lines."""
+
+import pytest
+from fakes.memory_store import MemoryStore
+
+from loki_py.base.encoding.ulid import ulid_of
+from loki_py.base.time_units import DAY_NS
+from loki_py.compaction.pattern_files import PatternScrubber
+from loki_py.model.matchers import Matcher, MatchType
+from loki_py.model.tombstones import Retention, StreamRetention, Tombstone, Tombstones
+from loki_py.storage.removal import Reason
+
+API = (Matcher("app", MatchType.EQUAL, "api"),)
+SHORT_FOR_API = Retention(9 * DAY_NS, (StreamRetention(API, 4 * DAY_NS),))
+
+
+def key_of(day, *, written):
+    ulid = ulid_of(written * DAY_NS, bytes(10))
+    return f"t/patterns/1970-01-0{day + 1}/{ulid}-i.parquet"
+
+
+@pytest.mark.parametrize(
+    ("tombstones", "before_ns", "reason"),
+    [
+        (Tombstones((Tombstone(API, 5, 6),)), 0, Reason.DELETE_REQUEST),
+        (Tombstones((), SHORT_FOR_API, 4 * DAY_NS + 1), 0, Reason.EXPIRED),
+        (Tombstones(), DAY_NS, Reason.SIZE_LIMIT),
+    ],
+)
+def test_files_of_a_day_go_after_those_of_the_same_write(tombstones, before_ns, reason):
+    store = MemoryStore()
+    removed = [key_of(1, written=1), key_of(0, written=1)]
+    others = ["t/patterns/1970-01-01/notes.parquet", key_of(1, written=2)]
+    for key in removed + others:
+        store.put(key, b"")
+    scrubber = PatternScrubber(store)
+
+    planned = scrubber.plan("t", tombstones, before_ns=before_ns)
+    scrubber.scrub("t", tombstones, before_ns=before_ns)
+
+    assert planned == [(key, reason) for key in removed]
+    assert [*store.list("")] == others
