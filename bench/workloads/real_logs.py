@@ -165,6 +165,9 @@ class RealLogs:
             long, short = ids[len(ids) // 2], ids[len(ids) // 3][:SHORT_ID_CHARACTERS]
             yield self._search("id_in_lines", "|=", long, f'"{long}"')
             yield self._search("short_id_in_lines", "|=", short, f'"{short}"*')
+            named = self._sample["line"].str.extract(rf"(\w*[-:= ]+{short})")
+            for text in named.drop_nulls().head(1):
+                yield self._search("short_id_with_name", "|=", text, f'"{text}"*')
         counts = {
             name: self._sample[column].drop_nulls().n_unique()
             for name, column in self.metadata.items()

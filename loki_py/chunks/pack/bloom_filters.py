@@ -10,8 +10,11 @@ depends only on the surrounding bytes, so the same n-grams are chosen in a searc
 So every needle of 12 bytes has an indexed n-gram, as do many shorter ones. The lines of
 a row group are treated as one string; n-grams that span two lines are harmless.
 
-A *key* is a 32-bit hash of an n-gram or metadata value. Its highest bits choose one of
-`PARTITIONS`. A pack stores each partition of all its row groups together, so a search
+A short id has too few n-grams. So each eight hexadecimal digits that follow another
+byte are indexed too, which serves a needle such as `req-4bf92f35`.
+
+A *key* is a 32-bit hash of an n-gram, id or metadata value. Its highest bits choose one
+of `PARTITIONS`. A pack stores each partition of all its row groups together, so a search
 reads one byte range per key.
 
 Pure. The loops are in `base/kernels/filter_keys.c`; docs/formats/pack.md has the
@@ -19,10 +22,11 @@ hashes.
 """
 
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from functools import lru_cache
-from typing import TypeAlias
+from functools import cached_property, lru_cache
+from itertools import chain
+from typing import NamedTuple, TypeAlias
 
 import numpy as np
 import numpy.typing as npt
@@ -31,11 +35,12 @@ import pyarrow.compute as pc
 
 from loki_py.base.kernels.sandbox import Output, run
 from loki_py.chunks.pack.byte_ranges import Fetched, PackRead
-from loki_py.chunks.pack.footer import UNNAMED_WINDOW, PackFooter
+from loki_py.chunks.pack.footer import UNNAMED_WINDOW, FilterLayout, PackFooter
 from loki_py.chunks.pack.selection import PackSelection
 from loki_py.errors import CorruptData
 from loki_py.model.batch import EntryBatch, bytes_of, offsets_of
 from loki_py.model.labels import LabelSet
+from loki_py.model.runs import run_starts
 from loki_py.model.stream_list import StreamList
 from loki_py.scan.prefilter import LabelNeedle, Prefilter
 
@@ -50,11 +55,15 @@ window of 11, still find every line.
 """
 
 KEYS_PER_VALUE = 3
-"""The number of keys for each metadata value, all in one partition.
+"""The number of keys for each metadata value or id, all in one partition.
 
 At 4 bits per key, a single key has a false positive rate of 1 in 7 row groups. Three
 keys lower the rate to 1 in 270.
 """
+
+KEY_BITS = 4
+ID_SHARE_MAX = 0.04
+"""Ids get fewer keys, or none, if these would exceed this share of their row group."""
 
 NEEDLE_BYTES_MAX = 256
 """Search strings are truncated to this length; more would exclude few row groups."""
@@ -71,25 +80,48 @@ _PLAIN = re.compile(r"[-.:\w]+", re.ASCII)
 
 _GRID_BYTES = 8
 _PARTITION_SHIFT = 26
-_PROBES = (0x85EBCA6B, 0xC2B2AE35)
+_PROBES = np.array([[0x85EBCA6B], [0xC2B2AE35]], np.uint32)
 
 Bytes: TypeAlias = npt.NDArray[np.uint8]
 Keys: TypeAlias = npt.NDArray[np.uint32]
 Mask: TypeAlias = npt.NDArray[np.bool_]
 
-_AllOf: TypeAlias = tuple[int, ...]
-"""Keys that a row group must all have; if there are none, every row group matches."""
+
+class _AllOf(NamedTuple):
+    """Keys that a row group must all have; if there are none, every row group matches.
+
+    Attributes:
+        of_ids: KEYS_PER_VALUE keys for each id; a row group has only the first of them.
+    """
+
+    keys: tuple[int, ...] = ()
+    of_ids: tuple[int, ...] = ()
+
+    def __bool__(self) -> bool:
+        return bool(self.keys or self.of_ids)
+
+    def limited(self, count_max: int) -> "_AllOf":
+        """Return keys that are in at most this many partitions."""
+        of_ids = self.of_ids[:KEYS_PER_VALUE]
+        return _AllOf(self.keys[: count_max - bool(of_ids)], of_ids)
 
 
-def filter_of(batches: Iterable[EntryBatch]) -> Bytes:
-    """Return the filter of a row group with these rows: uint8[PARTITIONS, n]."""
+def filter_of(batches: Iterable[EntryBatch], *, stored_bytes: int) -> tuple[Bytes, int]:
+    """Return a row group's filter, uint8[PARTITIONS, n], and its keys for each id."""
     keys = []
+    of_ids = []
     for batch in batches:
-        keys += [ngram_keys(bytes_of(batch.line)), _metadata_keys(batch)]
+        text = bytes_of(batch.line)
+        keys += [ngram_keys(text), _metadata_keys(batch)]
+        of_ids.append(_id_keys(text))
+    ids = np.concatenate(of_ids).reshape(-1, KEYS_PER_VALUE)
+    id_bits = KEY_BITS * max(len(run_starts(np.sort(ids[:, 0]))), 1)
+    id_keys = min(int(8 * ID_SHARE_MAX * stored_bytes / id_bits), KEYS_PER_VALUE)
+    keys.append(ids[:, :id_keys].flatten())
     count = sum(map(len, keys))
     outputs = Output(np.uint8, count + PARTITIONS), Output(np.uint32, 1)
     bits, size = run("bloom_bits", keys, count, *outputs)
-    return bits[: PARTITIONS * size[0]].reshape(PARTITIONS, -1).copy()
+    return bits[: PARTITIONS * size[0]].reshape(PARTITIONS, -1).copy(), id_keys
 
 
 def partitions_of(filters: Sequence[Bytes]) -> Iterator[bytes]:
@@ -102,6 +134,12 @@ def ngram_keys(text: Bytes, window: int = WINDOW) -> Keys:
     """Return the keys of the indexed n-grams, plus ESCAPED if needed; may repeat."""
     outputs = Output(np.uint32, len(text) + 1), Output(np.uint32, 1)
     keys, count = run("ngram_keys", text, len(text), window, *outputs)
+    return keys[: count[0]].copy()
+
+
+def _id_keys(text: Bytes | bytes) -> Keys:
+    outputs = Output(np.uint32, len(text) // 2), Output(np.uint32, 1)
+    keys, count = run("id_keys", text, len(text), *outputs)
     return keys[: count[0]].copy()
 
 
@@ -136,31 +174,32 @@ def _value_keys(names: "pa.LargeStringArray", values: "pa.LargeStringArray") -> 
     return keys[: count[0]].copy()
 
 
-@dataclass(frozen=True, slots=True)
 class _StringKeys:
-    """A search string's keys, for each method by which packs have chosen n-grams.
+    """A search string's keys, for each method by which packs have chosen them."""
 
-    Attributes:
-        ranked: the keys of n-grams chosen by rank, for each window size.
-    """
+    def __init__(self, text: str) -> None:
+        self._data = text.encode()[:NEEDLE_BYTES_MAX]
+        self.current = self._ranked(WINDOW)._replace(
+            of_ids=tuple(_id_keys(self._data).tolist())
+        )
 
-    ranked: Mapping[int, _AllOf]
-    in_grid: tuple[_AllOf, ...]
+    def alternatives(self, footer: PackFooter) -> Sequence[_AllOf]:
+        filters = footer.filters
+        if filters.in_grid:
+            return [_grid_keys(self._data[shift:]) for shift in range(_GRID_BYTES)]
+        if filters.window == WINDOW:
+            return [
+                _AllOf(self.current.keys) if filters.id_keys is None else self.current
+            ]
+        return [self._of_wider_window if filters.window == UNNAMED_WINDOW else _AllOf()]
 
-    @classmethod
-    def of(cls, text: str) -> "_StringKeys":
-        data = text.encode()[:NEEDLE_BYTES_MAX]
-        ranked = {}
-        for window in (WINDOW, UNNAMED_WINDOW):
-            keys = ngram_keys(np.frombuffer(data, np.uint8), window)
-            ranked[window] = tuple(sorted({*keys.tolist()} - {ESCAPED}))
-        shifted = (_grid_keys(data[shift:]) for shift in range(_GRID_BYTES))
-        return cls(ranked, tuple(shifted))
+    @cached_property
+    def _of_wider_window(self) -> _AllOf:
+        return self._ranked(UNNAMED_WINDOW)
 
-    def alternatives(self, footer: PackFooter) -> tuple[_AllOf, ...]:
-        if footer.filters.in_grid:
-            return self.in_grid
-        return (self.ranked.get(footer.filters.window, ()),)
+    def _ranked(self, window: int) -> _AllOf:
+        keys = ngram_keys(np.frombuffer(self._data, np.uint8), window)
+        return _AllOf(tuple(sorted({*keys.tolist()} - {ESCAPED})))
 
 
 def _grid_keys(data: bytes) -> _AllOf:
@@ -168,7 +207,7 @@ def _grid_keys(data: bytes) -> _AllOf:
     starts = range(0, len(data) - GRAM_BYTES + 1, _GRID_BYTES)
     grams = (int.from_bytes(data[at : at + GRAM_BYTES], "little") for at in starts)
     mixed = ((gram | 0x202020202020) * 0x9E3779B97F4A7C15 for gram in grams)
-    return tuple(each >> 32 & 0xFFFFFFFF for each in mixed)
+    return _AllOf(tuple(each >> 32 & 0xFFFFFFFF for each in mixed))
 
 
 @dataclass(frozen=True, slots=True)
@@ -191,17 +230,17 @@ class _LabelKeys:
         codes, values = streams.coded(name)
         code = pc.index(values, value).as_py()
         keys = _value_keys(_name_column(name), pa.array([value], pa.large_string()))
-        text = (
-            _StringKeys.of(value if _PLAIN.fullmatch(value) else "") if parsed else None
+        text = _StringKeys(value if _PLAIN.fullmatch(value) else "") if parsed else None
+        return cls(
+            name, (codes == code) & (code >= 0), _AllOf(tuple(keys.tolist())), text
         )
-        return cls(name, (codes == code) & (code >= 0), tuple(keys.tolist()), text)
 
     def alternatives(self, footer: PackFooter) -> Iterator[_AllOf]:
         if footer.may_have_metadata(self.name):
-            yield self.in_metadata if footer.filters.has_metadata else ()
+            yield self.in_metadata if footer.filters.has_metadata else _AllOf()
         if self.in_lines is not None:
             yield from self.in_lines.alternatives(footer)
-            yield (ESCAPED,)
+            yield _AllOf((ESCAPED,))
 
 
 @dataclass(frozen=True, slots=True)
@@ -219,12 +258,8 @@ class BloomQuery:
         cls, prefilter: Prefilter, streams: Sequence[LabelSet]
     ) -> "BloomQuery | None":
         """Return the query for selections of `streams`; None if filters cannot help."""
-        lines = [tuple(map(_StringKeys.of, each.strings)) for each in prefilter.lines]
-        lines = [
-            texts
-            for texts in lines
-            if all(text.ranked[WINDOW] or all(text.in_grid) for text in texts)
-        ]
+        lines = [tuple(map(_StringKeys, each.strings)) for each in prefilter.lines]
+        lines = [texts for texts in lines if all(text.current for text in texts)]
         listed = StreamList.of(streams)
         labels = [
             tuple(_LabelKeys.of(needle, listed) for needle in each)
@@ -260,11 +295,19 @@ def bloom_read(
     footer = selection.footer
     length = int(footer.filters.partition_bytes.sum())
     clauses = [
-        ([keys[:keys_max] for keys in alternatives], exempt)
+        (
+            [keys.limited(keys_max) if keys_max else keys for keys in alternatives],
+            exempt,
+        )
         for alternatives, exempt in query.clauses(selection)
         if all(alternatives) and not exempt.all() and (length or not alternatives)
     ]
-    keys = (key for alternatives, _ in clauses for each in alternatives for key in each)
+    keys = (
+        key
+        for alternatives, _ in clauses
+        for each in alternatives
+        for key in chain(*each)
+    )
     numbers = sorted({key >> _PARTITION_SHIFT for key in keys})
     ranges = [(footer.filters.start + number * length, length) for number in numbers]
 
@@ -279,9 +322,9 @@ def bloom_read(
         }
         keep = np.ones(len(selection.stream), np.bool_)
         for alternatives, exempt in clauses:
-            found = np.zeros(len(footer.row_groups), np.bool_)
+            found = np.zeros(len(footer.row_ends), np.bool_)
             for each in alternatives:
-                found |= _groups_with(each, footer.filters.partition_bytes, partitions)
+                found |= _groups_with(each, footer.filters, partitions)
             keep &= found[selection.row_group] | exempt
         return selection.take(keep)
 
@@ -289,19 +332,19 @@ def bloom_read(
 
 
 def _groups_with(
-    keys: _AllOf, sizes: npt.NDArray[np.int64], partitions: dict[int, Bytes]
+    wanted: _AllOf, filters: FilterLayout, partitions: dict[int, Bytes]
 ) -> Mask:
-    """Return a mask of the row groups whose filters may contain all the keys.
-
-    Args:
-        sizes: for each row group, its number of bytes per partition.
-    """
-    first = np.where(sizes > 0, np.cumsum(sizes) - sizes, 0)
-    probes = np.array([[key * p & 0xFFFFFFFF for p in _PROBES] for key in keys])
-    place = probes[..., None] * (8 * sizes) >> 32
-    pairs = zip(keys, first + (place >> 3), strict=True)
-    probed = np.array(
-        [partitions[key >> _PARTITION_SHIFT].take(at) for key, at in pairs]
-    )
-    found: Mask = (probed >> (place & 7) & 1).all(axis=(0, 1)) & (sizes > 0)
+    """Return a mask of the row groups whose filters may contain all the keys."""
+    keys = wanted.keys + wanted.of_ids
+    sizes = filters.partition_bytes
+    data = np.concatenate([partitions[key >> _PARTITION_SHIFT] for key in keys])
+    first = np.arange(0, len(data), len(data) // len(keys))[:, None]
+    place = (_PROBES * np.array(keys, np.uint32))[..., None] * (8 * sizes) >> 32
+    probed = data.take(first + sizes.cumsum() - sizes + (place >> 3), mode="clip")
+    has_key = (probed >> (place & 7) & 1).all(axis=0) & (sizes > 0)
+    if wanted.of_ids:
+        assert filters.id_keys is not None
+        number = np.arange(len(wanted.of_ids))[:, None] % KEYS_PER_VALUE
+        has_key[len(wanted.keys) :] |= number >= filters.id_keys
+    found: Mask = has_key.all(axis=0)
     return found

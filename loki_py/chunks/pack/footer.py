@@ -39,6 +39,7 @@ class FilterLayout:
         window: at least one of this many consecutive n-grams is indexed.
         in_grid: whether n-grams were chosen by position, as in flushed version 2 packs.
         has_metadata: whether the filters cover metadata values.
+        id_keys: how many keys an id has in each row group; None before release 0.5.0.
     """
 
     start: int
@@ -46,6 +47,7 @@ class FilterLayout:
     window: int = UNNAMED_WINDOW
     in_grid: bool = False
     has_metadata: bool = True
+    id_keys: npt.NDArray[np.int64] | None = None
 
 
 class RollupBlock(NamedTuple):
@@ -139,7 +141,8 @@ class PackFooter:
         filters = json.loads(values[pack_format.KEY_FILTERS])
         sizes = np.array(filters["partition_bytes"], np.int64)
         window = filters.get("window", UNNAMED_WINDOW)
-        self.filters = FilterLayout(filters["start"], sizes, window)
+        id_keys = np.array(filters["id_keys"]) if "id_keys" in filters else None
+        self.filters = FilterLayout(filters["start"], sizes, window, id_keys=id_keys)
         blocks = json.loads(values[pack_format.KEY_ROLLUPS])
         self.rollups = [RollupBlock(*block) for block in blocks]
 

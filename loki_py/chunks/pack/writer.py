@@ -44,10 +44,10 @@ METADATA_WEIGHT_RATIO = 4
 Metadata counts less because few queries read it.
 """
 
-# The first bytes of Parquet page headers. Page bodies start with zstd's magic instead.
 LATE_FILTERS_BYTES_MAX = 128 << 10
 """Bloom filters up to this size follow the shapes; see `storage.ranges.TAIL_BYTES`."""
 
+# The first bytes of Parquet page headers. Page bodies start with zstd's magic instead.
 _DATA_HEADER, _DICTIONARY_HEADER = b"\x15\x00", b"\x15\x04"
 
 
@@ -119,6 +119,7 @@ class PackWriter:
         self._row_groups: list[dict[str, int]] = []
         self._metadata_used: list[str] = []
         self._filters: list[Bytes] = []
+        self._id_keys: list[int] = []
         self._digests: list[PackDigests] | None = [] if has_digests else None
         self._chunks = _ChunkList()
         self._rollups = RollupWriter()
@@ -214,9 +215,12 @@ class PackWriter:
         self._parquet.write_table(table, row_group_size=len(table))
         self._sink.drain()
         checkpoint()
+        stored_bytes = self._sink.written - start
         if self._shapes:
-            self._shapes.append(parts, stored_bytes=self._sink.written - start)
-        self._filters.append(filter_of(parts))
+            self._shapes.append(parts, stored_bytes=stored_bytes)
+        bits, id_keys = filter_of(parts, stored_bytes=stored_bytes)
+        self._filters.append(bits)
+        self._id_keys.append(id_keys)
         columns = enumerate(self._columns.metadata.values())
         used = (1 << at for at, name in columns if table[name].null_count < len(table))
         self._metadata_used.append(f"{sum(used):x}")
@@ -248,7 +252,8 @@ class PackWriter:
         start = self._sink.written
         self._sink.write_ranges(partitions_of(self._filters))
         sizes = [each.shape[1] for each in self._filters]
-        return json.dumps({"start": start, "partition_bytes": sizes, "window": WINDOW})
+        layout = {"start": start, "partition_bytes": sizes, "window": WINDOW}
+        return json.dumps({**layout, "id_keys": self._id_keys})
 
     def _write_rollups(self) -> str:
         """Write the rollups; return their location as JSON for the footer."""
