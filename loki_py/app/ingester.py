@@ -40,6 +40,7 @@ from loki_py.querier.exec.division import Delegates
 from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.exec.shards import QueryShards
 from loki_py.querier.memory import QueryMemory
+from loki_py.querier.sources.pack_readers import PackCaches
 from loki_py.querier.tail.service import TailSlots
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.identity import MountedStore
@@ -59,8 +60,8 @@ class Ingesters:
         cluster: None for a single process, and for a worker.
         backlog_source, partial_source: read for new tails, and for partial responses.
         on_lost: see `Sources`.
-        executor, memory: for all query work of the process, also that of its ingester
-            for other processes.
+        executor, memory, caches: for all query work of the process, also that of its
+            ingester for other processes.
     """
 
     own: Ingester | None = None
@@ -75,6 +76,7 @@ class Ingesters:
     tail_slots: TailSlots = field(default_factory=TailSlots)
     executor: QueryExecutor
     memory: QueryMemory
+    caches: PackCaches = field(default_factory=PackCaches)
     shards: QueryShards | None = None
 
     @property

@@ -47,6 +47,7 @@ class ReadPath:
             base.store.reads,
             base.clock,
             ahead_ns=lambda tenant: limits_of(tenant).creation_grace_ns,
+            caches=ingesters.caches,
         )
         if ingesters.own is not None:
             ingesters.own.on_flushed(self.reader.index.index_added)
@@ -142,6 +143,6 @@ def querier_component(
     )
     if cluster is None:
         return Component(backend, reads.services)
-    leaves = ServedLeaves(executor, ingesters.memory, reads.results)
+    leaves = ServedLeaves(executor, ingesters.memory, reads.results, ingesters.caches)
     services = {**reads.services, "querier-clients": cluster.querier_pool}
     return Component(backend, services, calls=[ShardCalls(reads.sources, leaves)])

@@ -222,7 +222,9 @@ def _serving_of(
     return serving_of(
         base,
         ingesters.cluster,
-        leaves=ServedLeaves(ingesters.executor, ingesters.memory),
+        leaves=ServedLeaves(
+            ingesters.executor, ingesters.memory, caches=ingesters.caches
+        ),
         calls=[calls for each in components for calls in each.calls],
         pushes=pushes.grpc_methods if pushes else (),
     )

@@ -48,6 +48,12 @@ def sort_and_deduplicate(
         return batch, 0
     if ranks is None:
         ranks = stream_ranks(batch.streams, batch.stream)
+    rows = distinct_in_order(batch, ranks)
+    return (batch, 0) if rows is None else (batch.take(rows), len(batch) - len(rows))
+
+
+def distinct_in_order(batch: EntryBatch, ranks: StreamIndex) -> Rows | None:
+    """Return the rows that `sort_and_deduplicate` takes; None for all, as they are."""
     rank = ranks[batch.stream]
     order = _order_of(rank, batch.timestamp_ns)
     timestamp_ns = batch.timestamp_ns
@@ -56,10 +62,8 @@ def sort_and_deduplicate(
     same = (rank[1:] == rank[:-1]) & (timestamp_ns[1:] == timestamp_ns[:-1])
     repeated = _later_equals(batch, order, same) if same.any() else _NO_ROWS
     if order is None and len(repeated) == 0:
-        return batch, 0
-    # Sort and drop duplicates in one step, so the columns are copied only once.
-    rows = np.arange(len(batch)) if order is None else order
-    return batch.take(np.delete(rows, repeated)), len(repeated)
+        return None
+    return np.delete(np.arange(len(batch)) if order is None else order, repeated)
 
 
 def rows_of_equal_times(stream: StreamIndex, timestamp_ns: Timestamps) -> Rows:

@@ -124,7 +124,7 @@ class Ingester:
         self._metrics = metrics
         self._state = IngesterState()
         self._tails = Tails()
-        self._blocks = BlockStore(settings.block_folder)
+        self._blocks = BlockStore(settings.block_folder, settings.flush_folder)
         self._digests = DigestCache()
         self._run = secrets.token_hex(8)
         wal = LogSettings(
@@ -500,7 +500,6 @@ class Ingester:
 
         Blocking; nothing else runs yet, so the state may be changed here.
         """
-        self._flusher.start()
         self._blocks.open_all()
         self._damaged.start()
         segment_max = 0
@@ -511,6 +510,8 @@ class Ingester:
         delete_cut_segments(wal_folder, self._blocks.files.values())
         for tenant, part in self._blocks.settle_records():
             self._state.tables[tenant].use_counts[part.refs] -= 1
+        records = self._blocks.records.values()
+        self._flusher.start(key for record in records for key in record.packs)
         self._state.open = Generation(self._blocks.next_generation())
         stats = ReplayStats()
         replayed = Replay(

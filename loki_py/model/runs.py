@@ -49,7 +49,7 @@ class StreamRuns:
             np.concatenate([part.max_ns for part in parts]),
         )
 
-    def take(self, mask: "np.typing.NDArray[np.bool_]") -> "StreamRuns":
+    def take(self, mask: "np.typing.NDArray[np.bool_] | Rows") -> "StreamRuns":
         return StreamRuns(self.stream[mask], self.min_ns[mask], self.max_ns[mask])
 
     def clipped(self, min_ns: int, max_ns: int) -> "StreamRuns":

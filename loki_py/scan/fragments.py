@@ -89,8 +89,8 @@ class Fragment(ABC):
 
     @property
     def line_bytes_max(self) -> int:
-        """The line bytes that a read decodes or copies; 0 if unknown."""
-        return 0 if self.run_bytes is None else int(self.run_bytes.sum())
+        """About the line bytes that a read decodes or copies; 0 if unknown."""
+        return 0
 
     @property
     def cache_key(self) -> str:

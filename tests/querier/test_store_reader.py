@@ -287,7 +287,7 @@ async def test_error_names_the_damaged_pack_and_other_packs_stay_readable(
     (damaged,) = [fragment for fragment in found.fragments if fragment.origin == first]
     ranges = row_read(damaged.row_groups(ReadStats()).rows, Columns()).ranges
     bucket.damage(first, ranges[-1][0] + 40)
-    reader._packs.clear()
+    reader.caches.packs.clear()
     found = await reader.select("t", scan())
 
     with pytest.raises(DataUnreadable, match=f"pack {first} is damaged"):
@@ -317,7 +317,9 @@ async def test_counts_over_many_packs_make_concurrent_requests(bucket, reader, s
         return replace(pack, source=read)
 
     for each in packs:
-        reader._packs.put(each.origin, waiting(reader._opened(each.ref, ReadStats())))
+        reader.caches.packs.put(
+            each.origin, waiting(reader._opened(each.ref, ReadStats()))
+        )
     executor = QueryExecutor(threads_count=2, concurrent_max=1, outstanding_max=1)
 
     run = run_leaf(packs, leaf.scan, leaf.evaluator, threads=executor.threads_of("t"))
@@ -344,7 +346,7 @@ async def test_rollups_are_fetched_once_and_their_size_counts_against_the_cache(
 
     assert first.rows_summed == second.rows_summed == 400
     assert second.compressed_bytes == 0 < first.compressed_bytes
-    assert reader._rollups.size > 400 * 100
+    assert reader.caches.rollups.size > 400 * 100
 
 
 async def test_error_names_the_damaged_pack_of_several_decoded_together(bucket, reader):
@@ -355,7 +357,7 @@ async def test_error_names_the_damaged_pack_of_several_decoded_together(bucket, 
     assert run_leaf(packs, leaf.scan, leaf.evaluator).stats.block_rows == 24
     ranges = row_read(packs[1].row_groups(ReadStats()).rows, leaf.scan.columns).ranges
     bucket.damage(packs[1].origin, ranges[-1][0] + 40)
-    reader._packs.clear()
+    reader.caches.packs.clear()
 
     with pytest.raises(DataUnreadable, match=f"pack {packs[1].origin} is damaged"):
         run_leaf(packs, leaf.scan, leaf.evaluator)

@@ -138,8 +138,8 @@ MEMORY_THRESHOLDS = {
     "distributor.streams.CACHED_BYTES_MAX": (5_000,),
     "ingester.range_digests.CACHED_DIGESTS_MAX": (200,),
     "querier.sources.index.INDEX_BYTES_MAX": (10_000, 100_000),
-    "querier.sources.packs.FOOTERS_BYTES_MAX": (100_000,),
-    "querier.sources.packs.ROLLUPS_BYTES_MAX": (5_000,),
+    "querier.sources.pack_readers.FOOTERS_BYTES_MAX": (100_000,),
+    "querier.sources.pack_readers.ROLLUPS_BYTES_MAX": (5_000,),
     "wire.label_cache.CACHED_BYTES_MAX": (5_000,),
 }
 """With these, caches evict all the time, and pools keep replacing their threads."""
@@ -152,7 +152,7 @@ SHAPE_THRESHOLDS = {
     "querier.plan.portions.RARE_RATIO": (0, 4),
     "querier.plan.portions.SIFTED_BYTES_MIN": (0,),
     "querier.plan.shapes.JOINED_ROWS_MAX": (50, 150_000),
-    "querier.sources.packs.SHAPES_BYTES_MAX": (20_000, 1 << 27),
+    "querier.sources.pack_readers.SHAPES_BYTES_MAX": (20_000, 1 << 27),
     "shaping.shaper.FEW_SHAPES": (1, 8, 128),
 }
 """With these, small packs have shapes of every kind, and log queries use them too."""

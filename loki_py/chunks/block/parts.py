@@ -97,6 +97,10 @@ class BlockPart:
         rows = wanted.take(self.runs["stream"]).nonzero()[0]
         if len(rows) in {0, len(self.runs["stream"])}:
             return self if len(rows) else None
+        return self.of_runs(rows)
+
+    def of_runs(self, rows: Rows) -> "BlockPart":
+        """Return the runs at some positions, which ascend and may repeat."""
         runs = some_of(self.runs, rows)
         ends = rows.searchsorted([own.stop for own in self.blocks.values()]).tolist()
         spans = zip(self.blocks, pairwise([0, *ends]), strict=True)

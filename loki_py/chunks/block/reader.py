@@ -286,16 +286,21 @@ class BlockFile:
         return rows.batch(columns, ReadStats())
 
     def rows(
-        self, part: BlockPart, streams: Sequence[LabelSet], numbers: StreamIndex
+        self,
+        part: BlockPart,
+        streams: Sequence[LabelSet],
+        numbers: StreamIndex,
+        picked: tuple[Rows, Rows] | None = None,
     ) -> BlockRows:
         """Return a reader of the part for a caller that numbers streams differently.
 
         Args:
             numbers: maps a stream's number in the file to its position in `streams`.
+            picked: see `BlockRows`.
 
         Raises: CorruptData.
         """
-        return BlockRows(self._sections, part, streams, numbers)
+        return BlockRows(self._sections, part, streams, numbers, picked)
 
     def _blocks_of(self, tenant: str) -> Sequence[BlockEntry]:
         number = self._numbers[tenant]

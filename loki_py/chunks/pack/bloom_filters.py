@@ -14,8 +14,8 @@ A short id has too few n-grams. So each eight hexadecimal digits that follow ano
 byte are indexed too, which serves a needle such as `req-4bf92f35`.
 
 A *key* is a 32-bit hash of an n-gram, id or metadata value. Its highest bits choose one
-of `PARTITIONS`. A pack stores each partition of all its row groups together, so a search
-reads one byte range per key.
+of `PARTITIONS`. A pack stores each partition of all its row groups together, so a
+search reads one byte range per key.
 
 Pure. The loops are in `base/kernels/filter_keys.c`; docs/formats/pack.md has the
 hashes.

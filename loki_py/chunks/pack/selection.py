@@ -70,7 +70,7 @@ class PackSelection:
         end = first + rows
         if len(end) and end.max() > footer.rows:
             raise Undecodable(f"chunk ends at row {end.max()} of {footer.rows}")
-        chunk, group, first, rows = _overlaps(
+        chunk, group, first, rows = intersected(
             first, end, footer.row_starts, footer.row_ends
         )
         from_ns = np.maximum(oldest[chunk], footer.min_ns[group])
@@ -191,7 +191,7 @@ class PackSelection:
     def within(self, starts: Rows, ends: Rows) -> "PackSelection":
         """Return the rows within some row intervals (ascending and disjoint)."""
         own = self.row_first, self.row_first + self.rows
-        run, _, first, rows = _overlaps(*own, starts, ends)
+        run, _, first, rows = intersected(*own, starts, ends)
         return replace(self.take(run), row_first=first, rows=rows)
 
     def of_rows(self, numbers: Rows) -> "PackSelection":
@@ -279,7 +279,7 @@ class PackChunks:
         )
 
 
-def _overlaps(
+def intersected(
     starts: Rows, ends: Rows, other_starts: Rows, other_ends: Rows
 ) -> tuple[Rows, Rows, Rows, Rows]:
     """Intersect two lists of ascending, disjoint intervals.

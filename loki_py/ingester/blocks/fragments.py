@@ -14,7 +14,8 @@ from loki_py.ingester.head.fragments import SelectedStreams
 from loki_py.model.batch import EntryBatch, Rows, StreamIndex
 from loki_py.model.labels import LabelSet
 from loki_py.model.runs import StreamRuns, TimeRuns
-from loki_py.scan.fragments import Fragment, ScopedFragment
+from loki_py.scan.fragments import Fragment, ScopedFragment, cache_key_of
+from loki_py.scan.hot_fragments import FlushedFile, HotFragment
 from loki_py.scan.scopes import ALWAYS, Scope
 from loki_py.scan.spec import Columns, ReadStats, Scan, Skipped
 
@@ -46,19 +47,23 @@ class FileScan:
     streams: Sequence[LabelSet]
     numbers: StreamIndex
     origin: str
+    span: tuple[int, int]
+    flushed: FlushedFile | None
 
 
 @dataclass(frozen=True, slots=True)
-class BlockFragment(Fragment):
+class BlockFragment(HotFragment):
     """The part of some adjacent blocks of one file that matches a scan.
 
     Attributes:
         span: a time range that restricts the fragment beyond the scan's own range.
+        picks: the arguments of `picked`, if it has only some rows of the runs.
     """
 
     scan: FileScan
     part: BlockPart
     span: tuple[int, int] = ALWAYS[0]
+    picks: tuple[Rows, Rows, Rows] | None = None
 
     @property
     def streams(self) -> Sequence[LabelSet]:
@@ -78,32 +83,68 @@ class BlockFragment(Fragment):
 
     @property
     def rows_max(self) -> int:
-        return self.part.rows_max
+        return int(self.picks[-1].sum()) if self.picks else self.part.rows_max
+
+    @property
+    def rows_expected(self) -> int:
+        part = self.part
+        if not part.is_cut:
+            return self.rows_max
+        whole_ns = int(part.runs["max_ns"].max()) - int(part.runs["min_ns"].min()) + 1
+        return min(
+            self.rows_max, self.rows_max * (part.max_ns - part.min_ns) // whole_ns
+        )
 
     @property
     def runs(self) -> StreamRuns:
-        part = self.part
-        stream = self.scan.numbers.take(part.runs["stream"])
-        runs = StreamRuns(stream, part.runs["min_ns"], part.runs["max_ns"])
-        return runs.clipped(part.min_ns, part.max_ns) if part.is_cut else runs
+        _, runs = self.whole_runs
+        runs = runs.take(self.picks[0]) if self.picks else runs
+        return runs.clipped(self.min_ns, self.max_ns) if self.part.is_cut else runs
 
     @property
     def run_bytes(self) -> Rows | None:
-        return None if self.part.is_cut else self.part.runs["line_bytes"]
+        return None if self.part.is_cut or self.picks else self.part.runs["line_bytes"]
+
+    @property
+    def line_bytes_max(self) -> int:
+        return self.part.line_bytes * self.rows_expected // self.part.rows_max
 
     @property
     def cache_key(self) -> str:
-        return f"{self.part.name} {self.scan.local.generation} {self.span}"
+        key = f"{self.part.name} {self.scan.local.generation} {self.span}"
+        return cache_key_of(key, np.array(self.picks).tobytes()) if self.picks else key
+
+    @property
+    def flushed(self) -> FlushedFile | None:
+        return None if self.picks or self.span != ALWAYS[0] else self.scan.flushed
+
+    @property
+    def scan_span(self) -> tuple[int, int]:
+        return self.scan.span
+
+    @property
+    def whole_runs(self) -> tuple[Rows, StreamRuns]:
+        runs = self.part.runs
+        stream = self.scan.numbers.take(runs["stream"])
+        return runs["run"], StreamRuns(stream, runs["min_ns"], runs["max_ns"])
+
+    def picked(self, run: Rows, first: Rows, rows: Rows, *, in_time: bool) -> Fragment:
+        part = self.part if in_time else replace(self.part, is_cut=False)
+        picks = None if rows.sum() == part.rows_max else (run, first, rows)
+        return BlockFragment(self.scan, part, self.span, picks)
 
     def restrict(self, scope: Scope) -> Fragment | None:
-        part = self.part.of_streams(scope.streams.take(self.scan.numbers, mode="clip"))
+        wanted = scope.streams.take(self.scan.numbers, mode="clip")
+        part = self.part if self.picks else self.part.of_streams(wanted)
         if part is None:
             return None
         span = scope.span_within(self.span, part.min_ns, part.max_ns)
         min_ns, max_ns = max(part.min_ns, span[0]), min(part.max_ns, span[1] - 1)
         if (min_ns, max_ns) != (part.min_ns, part.max_ns):
             part = replace(part, min_ns=min_ns, max_ns=max_ns, is_cut=True)
-        return ScopedFragment.of(BlockFragment(self.scan, part, span), scope)
+        return ScopedFragment.of(
+            BlockFragment(self.scan, part, span, self.picks), scope
+        )
 
     def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:
         def read(rows: BlockRows) -> EntryBatch:
@@ -122,14 +163,16 @@ class BlockFragment(Fragment):
 
     def _read(self, read: Callable[[BlockRows], T], stats: ReadStats) -> T:
         scan, before = self.scan, _touched_bytes(stats)
+        part = self.part.of_runs(self.picks[0]) if self.picks else self.part
+        picked = self.picks[1:] if self.picks else None
         try:
-            found = read(scan.local.file.rows(self.part, scan.streams, scan.numbers))
+            found = read(scan.local.file.rows(part, scan.streams, scan.numbers, picked))
         except CorruptData as error:
             scan.local.is_damaged = True
             block, *others = self.part.blocks
             for one in self.part.by_block() if others else ():
                 # Read block by block, so that the error names the damaged one.
-                replace(self, part=one)._read(read, stats)  # noqa: SLF001
+                replace(self, part=one, picks=None)._read(read, stats)  # noqa: SLF001
             raise DataUnreadable(
                 f"block {block} of {scan.local.path.name} is damaged: {error}"
             ) from error
@@ -183,8 +226,10 @@ def fragments_of_files(
         except CorruptData as error:
             local.is_damaged = True
             raise DataUnreadable(f"{local.path.name} is damaged: {error}") from error
+        origin = store.origin_of(local, part)
+        span = start_ns, end_ns
         scan = FileScan(
-            store, local, wanted.streams, numbers, store.origin_of(local, part)
+            store, local, wanted.streams, numbers, origin, span, part.in_flush
         )
         for each in found:
             fragments.append(BlockFragment(scan, each))

@@ -47,7 +47,9 @@ from loki_py.ingester.blocks.flush_records import (
     decode_record,
     encode_record,
 )
+from loki_py.ingester.blocks.sidecars import remove_sidecars, sidecar_path
 from loki_py.ingester.head.stream_table import Refs
+from loki_py.scan.hot_fragments import FlushedFile
 from loki_py.storage import journal
 
 BLOCKS_SUFFIX = ".blocks"
@@ -72,6 +74,7 @@ class TenantPart:
         chunks: the number of chunks; a chunk is one stream's part of a block.
         flushed: the ULID of the flush that uploaded this part; "" while it is
             unflushed.
+        in_flush: what queries need of that flush.
     """
 
     refs: Refs
@@ -80,6 +83,7 @@ class TenantPart:
     max_ns: int
     chunks: int
     flushed: str = ""
+    in_flush: FlushedFile | None = None
 
 
 @dataclass(slots=True)
@@ -128,7 +132,7 @@ class BlockStore:
         missing: a warning message for each block file that was quarantined.
     """
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, sidecar_folder: Path | None = None) -> None:
         self.files: dict[int, LocalFile] = {}
         self.records: dict[str, FlushRecord] = {}
         self.missing: tuple[str, ...] = ()
@@ -136,6 +140,8 @@ class BlockStore:
         # The generations of each flush's block files, keyed by the flush's ULID.
         self._generations: dict[str, Sequence[int]] = {}
         self._unused: dict[int, LocalFile] = {}  # removed from `files`, still on disk
+        self._sidecar_folder = sidecar_folder or folder
+        self._dropped_packs: set[str] = set()  # whose sidecars may still be on disk
         self._mapped_bytes = 0
 
     def open_all(self) -> None:
@@ -271,8 +277,14 @@ class BlockStore:
         """Add a flush record, and mark its tenant's parts of `files` as flushed."""
         self.records[record.ulid] = record
         self._generations[record.ulid] = [local.generation for local in files]
+        paths = tuple(str(sidecar_path(self._sidecar_folder, k)) for k in record.packs)
+        numbers = {file_id: at for at, file_id in enumerate(record.files)}
+        has_copies = len(numbers) < len(files)  # a restore can leave a file twice
         for local in files:
-            local.parts[record.tenant].flushed = record.ulid
+            part = local.parts[record.tenant]
+            part.flushed = record.ulid
+            in_flush = FlushedFile(record.tenant, paths, numbers[local.file.id])
+            part.in_flush = in_flush if paths and not has_copies else None
 
     async def replace_record(self, old: FlushRecord, new: FlushRecord) -> None:
         """Let a later flush of the same files take the place of an earlier one.
@@ -289,6 +301,7 @@ class BlockStore:
 
         await asyncio.to_thread(write)
         del self.records[old.ulid]
+        self._dropped_packs.update(old.packs)
         self.add_record(new, files)
 
     def mark_merged(self, records: Iterable[FlushRecord]) -> None:
@@ -345,13 +358,14 @@ class BlockStore:
         The files stay on disk until `delete_unused` is called.
         """
         del self.records[record.ulid]
+        self._dropped_packs.update(record.packs)
         files = self.flush_of(record).files
         return [(local.parts.pop(record.tenant), local) for local in files]
 
     @property
     def has_unused(self) -> bool:
-        """Whether a file that is no longer in `files` is still on disk."""
-        return bool(self._unused)
+        """Whether a file that is no longer used may still be on disk."""
+        return bool(self._unused or self._dropped_packs)
 
     async def delete_unused(self) -> None:
         """Delete the files whose tenant parts are all dropped. Calls must not overlap.
@@ -359,7 +373,7 @@ class BlockStore:
         Raises: OSError; the next call tries again.
         """
         ulids = self._forget_unused()
-        if self._unused or ulids:
+        if self.has_unused or ulids:
             await asyncio.to_thread(self._delete, ulids)
 
     def _forget_unused(self) -> list[str]:
@@ -386,6 +400,9 @@ class BlockStore:
         A crash in between leaves a record without its files. That is harmless: at the
         next start, `settle_records` drops the remaining parts of that flush.
         """
+        packs = self._dropped_packs.copy()
+        remove_sidecars(self._sidecar_folder, packs)
+        self._dropped_packs -= packs
         unused = list(self._unused.values())
         with journal.removing(self._folder, [local.path.name for local in unused]):
             for local in unused:

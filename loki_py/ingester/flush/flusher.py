@@ -15,10 +15,9 @@ import errno
 import io
 import shutil
 import threading
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
-from functools import partial
 from itertools import pairwise
 from pathlib import Path
 from typing import BinaryIO, NamedTuple, TypeAlias
@@ -31,10 +30,12 @@ from loki_py.base.runtime.logs import logger_of
 from loki_py.chunks.block.parts import BlockPart
 from loki_py.chunks.pack.column_choice import names_by_priority
 from loki_py.chunks.pack.order import pack_order_of
+from loki_py.chunks.pack.sidecar import FILE_SHIFT, Segments
 from loki_py.chunks.pack.writer import ByteSink, PackSummary, PackWriter
-from loki_py.chunks.sorting import sort_and_deduplicate
+from loki_py.chunks.sorting import distinct_in_order
 from loki_py.errors import CorruptData
 from loki_py.index.files import PackEntry, encode_index_file
+from loki_py.ingester.blocks import sidecars
 from loki_py.ingester.blocks.flush_records import FlushRecord
 from loki_py.ingester.blocks.store import LocalFile
 from loki_py.ingester.head.fragments import FIRST_NS, LAST_NS
@@ -147,6 +148,7 @@ class PackJob:
     is_small: bool
     is_urgent: bool
     removed: Tombstones = NO_TOMBSTONES
+    has_sidecars: bool = False
     part: int = 0
     parts_count: int = 1
 
@@ -202,6 +204,7 @@ class _BlockMerge:
             `ahead` is None after the last slice.
         duplicates: the number of duplicates dropped from the slices before `position`.
         damage: the first error found in each damaged block file, keyed by generation.
+        segments: where the files have the rows of the last pack, if it has a sidecar.
         is_disk_full: whether a pack did not fit on the local disk.
     """
 
@@ -212,6 +215,9 @@ class _BlockMerge:
         self.is_disk_full = False
         self.position = self.duplicates = 0
         self.ahead: EntryBatch | None = None
+        self.segments: list[Segments] = []
+        self._segments_ahead: Sequence[Segments] = ()
+        self._has_sidecars = job.has_sidecars
         self._files = files
         self._streams, self._numbers = _numbered(tenant, files)
         self._removed = job.removed.over(self._streams) if job.removed else None
@@ -223,7 +229,7 @@ class _BlockMerge:
         every = FlushSlice(np.arange(len(self._streams)))
         self._names = names_by_priority(
             {name for local in files for name in local.file.metadata_names(tenant)},
-            self._read(every, Columns(line=False)),
+            (batch for batch, _ in self._read(every, Columns(line=False))),
             has_rest=self._has_rest,
         )
         self.seek(0)
@@ -232,9 +238,10 @@ class _BlockMerge:
         """Read the first non-empty slice at or after this position."""
         self.ahead = None
         for at in range(position, len(self._slices)):
-            batches = self._read(self._slices[at], Columns())
-            if found := list(filter(len, map(self._remaining, batches))):
+            read = [*self._read(self._slices[at], Columns())]
+            if found := [*filter(len, (self._remaining(batch) for batch, _ in read))]:
                 self.position, self.ahead = at, concat(found)
+                self._segments_ahead = [segments for _, segments in read]
                 return
 
     def write(self, sink: ByteSink, instance_id: str, bytes_max: int) -> PackSummary:
@@ -248,9 +255,9 @@ class _BlockMerge:
             shaper=masked_lines_of,
         )
         written_bytes = 0
+        self.segments = []
         while self.ahead is not None and written_bytes < bytes_max:
-            batch, dropped = sort_and_deduplicate(self.ahead, ranks=self._ranks)
-            self.duplicates += dropped
+            batch = self._sorted(self.ahead)
             for local in self._files:
                 local.release_pages()
             self.seek(self.position + 1)
@@ -258,6 +265,15 @@ class _BlockMerge:
             written_bytes += batch.total_line_bytes() + batch.total_metadata_bytes()
             writer.append(batch)
         return writer.close()
+
+    def _sorted(self, ahead: EntryBatch) -> EntryBatch:
+        rows = distinct_in_order(ahead, self._ranks)
+        batch = ahead if rows is None else ahead.take(rows)
+        self.duplicates += len(ahead) - len(batch)
+        if self._has_sidecars:
+            rows = np.arange(len(ahead)) if rows is None else rows
+            self.segments.append(Segments.joined(self._segments_ahead).of_rows(rows))
+        return batch
 
     def _remaining(self, batch: EntryBatch) -> EntryBatch:
         return batch.filter(self._removed.live(batch)) if self._removed else batch
@@ -280,15 +296,18 @@ class _BlockMerge:
         )
 
     def _timestamps_of(self, part: FlushSlice) -> Timestamps:
-        found = (batch.timestamp_ns for batch in self._read(part, TIMES_ONLY))
+        found = (batch.timestamp_ns for batch, _ in self._read(part, TIMES_ONLY))
         return np.concatenate([np.zeros(0, np.int64), *found])
 
-    def _read(self, part: FlushSlice, columns: Columns) -> Iterator[EntryBatch]:
+    def _read(
+        self, part: FlushSlice, columns: Columns
+    ) -> Iterator[tuple[EntryBatch, Segments]]:
         """Yield the slice's rows block by block; `stream` indexes `self._streams`."""
         is_in_slice = np.zeros(len(self._streams), np.bool_)
         is_in_slice[part.numbers] = True
-        for local, numbers in zip(self._files, self._numbers, strict=True):
+        for at, local in enumerate(self._files):
             checkpoint()
+            numbers = self._numbers[at]
             wanted = is_in_slice.take(numbers)
             if not wanted.any():
                 continue
@@ -299,9 +318,10 @@ class _BlockMerge:
                 )
             for each in found:
                 with self._recording_damage(local):
-                    yield local.file.rows(each, self._streams, numbers).batch(
-                        columns, ReadStats()
-                    )
+                    rows = local.file.rows(each, self._streams, numbers)
+                    run, *picked = rows.segments
+                    segments = Segments(run + (at << FILE_SHIFT), *picked)
+                    yield rows.batch(columns, ReadStats()), segments
             local.release_pages()
 
     @contextmanager
@@ -330,7 +350,7 @@ class Flusher:
     Args:
         store: where packs and index files go.
         instance_id: the writing instance; part of every key.
-        folder: where packs are written before their upload.
+        folder: for sidecars, and for packs before their upload.
     """
 
     def __init__(
@@ -346,10 +366,11 @@ class Flusher:
         self._folder = folder
         self._encoding = threading.Lock()
 
-    def start(self) -> None:
-        """Make the folder and remove what an interrupted flush left in it."""
+    def start(self, hot_packs: Iterable[str]) -> None:
+        """Make the folder, and remove all but the sidecars of these packs."""
         self._folder.mkdir(parents=True, exist_ok=True)
-        for leftover in self._folder.iterdir():
+        used = {sidecars.sidecar_path(self._folder, key) for key in hot_packs}
+        for leftover in {*self._folder.iterdir()} - used:
             leftover.unlink()
 
     def flush(
@@ -362,6 +383,7 @@ class Flusher:
         removed: Tombstones = NO_TOMBSTONES,
         is_small: bool = False,
         is_urgent: bool = True,
+        stays_hot: bool = False,
     ) -> FlushOutcome:
         """Write the entries of the tenant in these files; durable on return.
 
@@ -372,37 +394,58 @@ class Flusher:
             is_small: small flushes upload concurrently, but encode one at a time. Many
                 busy threads would keep the GIL from the event loop.
             is_urgent: whether another process must not pause the work for queries.
+            stays_hot: whether the hot tier will keep the files, and remove sidecars.
 
         Raises: OSError, Unavailable if the store refuses. Nothing is visible then.
         """
         now_ns = clock.now_ns()
         newest_ns = max(0, *(local.parts[tenant].max_ns for local in files))
+        line_bytes = sum(local.parts[tenant].line_bytes for local in files)
+        is_worthwhile = stays_hot and line_bytes >= sidecars.LINE_BYTES_MIN
         job = PackJob(
             tenant=tenant,
             files=files,
             without=without,
             now_ns=now_ns,
             newest_ns=newest_ns,
-            line_bytes=sum(local.parts[tenant].line_bytes for local in files),
+            line_bytes=line_bytes,
             is_small=is_small,
             is_urgent=is_urgent,
             removed=removed,
+            has_sidecars=is_worthwhile and not (without or removed),
         )
-        path = self._folder / f"{new_ulid(now_ns)}.parquet"
-        put = partial(put_confirmed, self._store)
+        unused: set[str] = set()
+
+        def put(key: str, source: bytes | Path) -> None:
+            unused.add(key)
+            put_confirmed(self._store, key, source)
+
+        try:
+            outcome = self._flush(job, put, clock)
+            if not outcome.damage:  # otherwise the packs lack rows of the files
+                unused.difference_update(outcome.record.keys)
+        finally:
+            sidecars.remove_sidecars(self._folder, unused)
+        return outcome
+
+    def _flush(self, job: PackJob, put: Put, clock: Clock) -> FlushOutcome:
+        tenant = job.tenant
+        path = self._folder / f"{new_ulid(job.now_ns)}.parquet"
         written = None
-        if self._write_elsewhere and not removed:  # its filters cannot be sent
+        if self._write_elsewhere and not job.removed:  # its filters cannot be sent
             written = self._write_elsewhere(job, path, put)
         packs, duplicates, damage = written or self.write_packs(job, path, put)
-        ulid = new_ulid(now_ns)
-        key = index_key(tenant, now_ns=newest_ns, ulid=ulid, writer=self._instance_id)
+        ulid = new_ulid(job.now_ns)
+        key = index_key(
+            tenant, now_ns=job.newest_ns, ulid=ulid, writer=self._instance_id
+        )
         with self._turn_of(job):
             index = encode_index_file(packs, tenant=tenant, writer=self._instance_id)
         put(key, index)
         record = FlushRecord(
             ulid=ulid,
             tenant=tenant,
-            files=tuple(local.file.id for local in files),
+            files=tuple(local.file.id for local in job.files),
             packs=tuple(pack.key for pack in packs),
             flushed_ns=clock.now_ns(),
             duplicates=duplicates,
@@ -442,6 +485,10 @@ class Flusher:
                 summary = self._on_disk(path, merge)
             if summary is not None:
                 put(key, path)
+                if merge.segments:
+                    target = sidecars.sidecar_path(self._folder, key)
+                    segments = Segments.joined(merge.segments)
+                    sidecars.write_sidecar(target, path, summary, segments)
         finally:
             path.unlink(missing_ok=True)
         if summary is None:

@@ -297,6 +297,7 @@ class FlushScheduler:
                 without=elsewhere,
                 is_small=small,
                 is_urgent=is_urgent,
+                stays_hot=waiting_bytes <= self._config.hot_tier_bytes_max,
             )
         except (OSError, LokiError) as error:
             self._metrics.flush_failures.inc()

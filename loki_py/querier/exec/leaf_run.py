@@ -81,11 +81,12 @@ class Threads(NamedTuple):
     run_if_free: Callable[[Callable[[], None]], bool]
     delegates: Delegates | None = None
 
-    def for_planning(self, pack: Fragment) -> Executor | None:
+    def for_planning(self, pack: Fragment, *, stops_early: bool) -> Executor | None:
         """Return the threads that should plan a pack; None for the coordinator."""
         if pack.waits:
             return self.fetchers
-        return self.runners if pack.rows_max > INLINE_ROWS_MAX else None
+        is_inline = stops_early or pack.rows_max <= INLINE_ROWS_MAX
+        return None if is_inline else self.runners
 
 
 class _Fetching(NamedTuple):
@@ -139,7 +140,8 @@ class LeafRun:
         self._add = add or leaf.evaluator.add
         self._division = Division(threads.delegates, context.tenant, leaf.spec)
         self._threads_count = threads.runners_count * self._division.processes_count
-        self._queue = TaskQueue(leaf, context, threads.for_planning, self.stats)
+        pool_for = partial(threads.for_planning, stops_early=leaf.stops_early)
+        self._queue = TaskQueue(leaf, context, pool_for, self.stats)
         self._evaluation = Evaluation(leaf, context)
         self._fetching: deque[_Fetching] = deque()
         self._evaluating: deque[_Evaluating] = deque()
@@ -154,9 +156,11 @@ class LeafRun:
         """
         self._filters = [p.own_duplicates for p in planners if p.own_duplicates]
         try:
-            self._queue.add_packs(packs)
+            self._queue.add(packs)
+            if not self.leaf.stops_early:
+                self._queue.open_ahead()
             for planner in planners:
-                self._queue.add_tasks(planner.recent_tasks(self.stats), are_recent=True)
+                self._queue.add(planner.recent_tasks(self.stats))
             while (left := self._left_count) and not self._is_enough(self._bound):
                 self._step()
         except BaseException:
@@ -290,7 +294,7 @@ class LeafRun:
         """Split the next rows into tasks, unless running tasks probably suffice."""
         if is_due := is_idle or self._rows_needed > rows.rows_min:
             self._queue.pop()
-            self._queue.add_tasks(rows.split(self._rows_needed, self.stats))
+            self._queue.add(rows.split(self._rows_needed, self.stats))
         return is_due
 
     def _next_group(self) -> tuple[int, bool]:

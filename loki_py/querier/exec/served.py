@@ -11,6 +11,7 @@ quota of its own, beside that of its tenant's queries.
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
+from functools import partial
 from typing import Any, TypeVar
 
 from loki_py.base.runtime.scheduler import FairSemaphore
@@ -30,6 +31,7 @@ from loki_py.querier.plan.planner import LeafScan, Planner
 from loki_py.querier.plan.tasks import TenantFragments
 from loki_py.querier.result_cache import ResultCache
 from loki_py.querier.sources.catalog import Sources
+from loki_py.querier.sources.pack_readers import PackCaches, SidecarReader
 from loki_py.scan.duplicates import DuplicateFilter
 from loki_py.scan.spec import ReadStats
 from loki_py.wire.messages import PacksRequest
@@ -52,7 +54,9 @@ class ServedLeaves:
         executor: QueryExecutor,
         memory: QueryMemory,
         results: ResultCache | None = None,
+        caches: PackCaches | None = None,
     ) -> None:
+        self._sidecars = partial(SidecarReader, caches or PackCaches())
         self._executor = executor
         self._memory = memory
         self._results = results or ResultCache()
@@ -75,7 +79,9 @@ class ServedLeaves:
         self, tenant: str, scoped: Scoped, spec: LeafSpec, take: Take
     ) -> ReadStats:
         found = TenantFragments(
-            [*scoped.fragments.values()], restrictions=scoped.restrictions
+            [*scoped.fragments.values()],
+            restrictions=scoped.restrictions,
+            sidecars=self._sidecars,
         )
         return await self.evaluate(tenant, found, spec, take, scoped.duplicates)
 
@@ -105,8 +111,8 @@ class ServedLeaves:
             run.scan([planner], planner.unopened(planner.packs))
             # Send only now: a scan that runs out of memory starts again.
             if isinstance(plan, LogPlan):
-                for partial in plan.leaf.evaluator.collected():
-                    take(partial)
+                for rows in plan.leaf.evaluator.collected():
+                    take(rows)
             samples.send(take)
             return run.stats
 

@@ -1,8 +1,8 @@
 """Yield a leaf's scan tasks in the scan's order, planning packs just in time."""
 
 import heapq
+import math
 from bisect import insort
-from collections import deque
 from collections.abc import Callable, Iterable
 from concurrent.futures import Executor, Future
 from dataclasses import dataclass
@@ -26,7 +26,7 @@ GROUPS_AHEAD_MIN = 2
 """At least this many `UnopenedPacks` are planned at once, whatever their size."""
 
 _Queued = ScanTask | UnsplitRows
-_BOUND = attrgetter("bound")
+_PLACE = attrgetter("place")
 
 
 @dataclass(slots=True)
@@ -39,7 +39,7 @@ class _Unopened:
     """
 
     packs: UnopenedPacks
-    bound: int
+    place: tuple[int, float]
     stats: ReadStats | None = None
     planned: "Future[Planned] | None" = None
 
@@ -62,26 +62,21 @@ class TaskQueue:
     ) -> None:
         self._leaf, self._context, self._stats = leaf, context, stats
         self._pool_for = pool_for
-        self._tasks: list[tuple[int, bool, int, _Queued]] = []
+        self._tasks: list[tuple[int, float, int, _Queued]] = []
         self._sequence = count()
-        self._packs: deque[_Unopened] = deque()
+        self._packs: list[_Unopened] = []
         self._packs_ahead = PACKS_AHEAD_FIRST if leaf.stops_early else PACKS_AHEAD_MAX
 
-    def add_tasks(self, tasks: Iterable[_Queued], *, are_recent: bool = False) -> None:
-        """Add tasks; at equal timestamps, ingester tasks count as newer than packs."""
-        follows = are_recent and not self._leaf.scan.newest_first
-        for task in tasks:
-            bound = self._leaf.bound_of(task.fragment)
-            heapq.heappush(self._tasks, (bound, follows, next(self._sequence), task))
-
-    def add_packs(self, packs: Iterable[UnopenedPacks]) -> None:
-        """Add packs; the queue must not contain any packs yet."""
-        self._packs = deque(sorted(map(self._unopened, packs), key=_BOUND))
-        if not self._leaf.stops_early:
-            self.open_ahead()
-
-    def _unopened(self, packs: UnopenedPacks) -> _Unopened:
-        return _Unopened(packs, self._leaf.bound_of(packs.fragment))
+    def add(self, planned: Iterable[_Queued | UnopenedPacks]) -> None:
+        """Add items; at equal timestamps, those of ingesters count as newer."""
+        of_packs = math.inf if self._leaf.scan.newest_first else -1
+        for each in planned:
+            bound = self._leaf.bound_of(each.fragment)
+            rank = of_packs if each.rank is None else each.rank
+            if isinstance(each, UnopenedPacks):
+                insort(self._packs, _Unopened(each, (bound, rank)), key=_PLACE)
+            else:
+                heapq.heappush(self._tasks, (bound, rank, next(self._sequence), each))
 
     def __len__(self) -> int:
         """Return how many tasks and unopened packs there are."""
@@ -91,14 +86,14 @@ class TaskQueue:
     def bound(self) -> int:
         """A lower bound on `LeafScan.bound_of` for all remaining tasks."""
         if self.is_at_pack:
-            return self._packs[0].bound
+            return self._packs[0].place[0]
         return self._tasks[0][0]
 
     @property
     def is_at_pack(self) -> bool:
         """Whether a pack must be opened before the next task is known."""
         return bool(self._packs) and (
-            not self._tasks or (self._packs[0].bound, False) < self._tasks[0][:2]
+            not self._tasks or self._packs[0].place < self._tasks[0][:2]
         )
 
     @property
@@ -109,18 +104,14 @@ class TaskQueue:
     def open_pack(self) -> None:
         """Replace the next packs by the result of planning them."""
         self.open_ahead()
-        first = self._packs.popleft()
+        first = self._packs.pop(0)
         assert first.stats is not None
         self._context.checkpoint()
         if first.planned:
             planned = self._context.result_of(first.planned)
         else:
             planned = first.packs.tasks(first.stats)
-        for each in planned:
-            if isinstance(each, UnopenedPacks):
-                insort(self._packs, self._unopened(each), key=_BOUND)
-            else:
-                self.add_tasks([each])
+        self.add(planned)
         self._stats.add(first.stats)
         self._packs_ahead = min(2 * self._packs_ahead, PACKS_AHEAD_MAX)
 

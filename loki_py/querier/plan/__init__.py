@@ -2,6 +2,6 @@
 
 Pure, apart from the reader and the cache that are passed in. Reading order: `tasks`,
 `pack_fragments`, `fetched_packs`, `shaped_rows`, `planner`; its steps `tombstones`,
-`replicas`, `rollups`, `shapes`, `portions`, `sampling`, `shards` and `coalesce`;
-`explain`.
+`replicas`, `hot_flushes`, `rollups`, `shapes`, `portions`, `sampling`, `shards` and
+`coalesce`; `explain`.
 """

@@ -18,7 +18,6 @@ from loki_py.chunks.pack.reader import filter_read, row_read
 from loki_py.chunks.pack.rollups import RollupTable
 from loki_py.chunks.pack.selection import PackChunks, PackSelection
 from loki_py.errors import CorruptData, DataUnreadable
-from loki_py.index.chunk_table import ChunkSelection
 from loki_py.index.files import PackRef
 from loki_py.model.batch import EntryBatch, Rows, StreamIndex
 from loki_py.model.labels import LabelSet
@@ -92,14 +91,41 @@ class PackReader(Protocol):
         ...
 
 
+class Chunks(Protocol):
+    """The chunks of some packs; see `index.chunk_table.ChunkSelection`."""
+
+    packs: list[PackRef]
+    totals: Rows
+
+    @property
+    def streams(self) -> Sequence[LabelSet]: ...
+
+    def chunks_count_of(self, pack: int, /) -> int: ...
+
+    def chunks_of(self, pack: int, /) -> tuple[StreamIndex, Rows]: ...
+
+
+class LocalCopy(Protocol):
+    """Block files that have the rows of a pack, and are read in its place."""
+
+    def fragments_of(self, rows: PackSelection) -> Mapping[int, Fragment]:
+        """Return the same rows; a key is a `ScanTask.rank`."""
+        ...
+
+    def in_pack_order(self, rows: PackSelection) -> Fragment:
+        """Return all rows of the runs, whatever their time, in the same order."""
+        ...
+
+
 @dataclass(frozen=True, slots=True)
 class PackScan:
-    """The chunks that the index has for a scan in [start_ns, end_ns)."""
+    """The chunks of a scan in [start_ns, end_ns)."""
 
     reader: PackReader
-    chunks: ChunkSelection
+    chunks: Chunks
     start_ns: int
     end_ns: int
+    copy: LocalCopy | None = None
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -179,10 +205,11 @@ class PackFragment(Fragment):
 
     def row_groups(self, stats: ReadStats) -> "RowGroups":
         """Return the same rows by row group; fetches the footer."""
-        reader = self.scan.reader
-        return RowGroups(
-            reader, self.ref, self.chunks_in(reader.footer(self.ref, stats)).selection
-        )
+        footer = self.scan.reader.footer(self.ref, stats)
+        return self.with_rows(self.chunks_in(footer).selection)
+
+    def with_rows(self, rows: PackSelection) -> "RowGroups":
+        return RowGroups(self.scan.reader, self.ref, rows, copy=self.scan.copy)
 
     def chunks_in(self, footer: PackFooter) -> PackChunks:
         """Return the fragment's chunks, given the pack's footer.
@@ -219,6 +246,7 @@ class RowGroups(Fragment):
     ref: PackRef
     rows: PackSelection
     row_filter: RowFilter | None = None
+    copy: LocalCopy | None = None
     _reads: dict[Columns, PackRead[Any]] = field(default_factory=dict, init=False)
 
     is_local = False
@@ -259,6 +287,9 @@ class RowGroups(Fragment):
     def cache_key(self) -> str:
         return cache_key_of(self.origin.partition("/")[0], self.origin, self.rows.key)
 
+    def with_rows(self, rows: PackSelection) -> "RowGroups":
+        return RowGroups(self.reader, self.ref, rows, self.row_filter, self.copy)
+
     def run(self, read: PackRead[T], stats: ReadStats) -> T:
         """Fetch and decode auxiliary data about the rows, such as Bloom filters."""
         return self.reader.fetch(self.ref, self._by_request(read), stats)
@@ -266,7 +297,7 @@ class RowGroups(Fragment):
     def split(self, line_bytes: int) -> "list[RowGroups]":
         """Split into pieces of adjacent row groups, of about `line_bytes` each."""
         parts = self.rows.split(line_bytes) if self.rows else ()
-        return [replace(self, rows=part) for part in parts]
+        return [self.with_rows(part) for part in parts]
 
     def split_leading(
         self, rows_count: int, *, newest_first: bool
@@ -280,7 +311,7 @@ class RowGroups(Fragment):
         leading, rest = self.rows.take(leads), self.rows.take(~leads)
         if not rest or rest.line_bytes_max < leading.line_bytes_max:
             return self, None
-        return replace(self, rows=leading), replace(self, rows=rest)
+        return self.with_rows(leading), self.with_rows(rest)
 
     def first_read(self, columns: Columns) -> PackRead[Any]:
         """Return what to fetch first: the row filter's columns, or else `columns`.

@@ -3,6 +3,7 @@
 The steps, in order; each drops work or makes it cheaper:
 
     replicas    drop chunks that another replica has flushed too
+    hot tier    plan flushed block files as their packs, but read the files
     tombstones  drop deleted and expired chunks; mark the tasks that must filter rows
     rollups     aggregate from rollups, without reading rows
     prune       drop row groups by their time range, Bloom filters and levels
@@ -14,7 +15,7 @@ The steps, in order; each drops work or makes it cheaper:
 Steps that need a pack's footer run only when the scan gets near the pack.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property, partial
 from typing import Any, Protocol
@@ -29,6 +30,7 @@ from loki_py.logql.stages.search import with_search
 from loki_py.model.label_policy import Restrictions
 from loki_py.model.tombstones import FOR_EVER
 from loki_py.querier.plan.coalesce import coalesced
+from loki_py.querier.plan.hot_flushes import HotFlush, hot_flushes_of
 from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups
 from loki_py.querier.plan.portions import Portions
 from loki_py.querier.plan.replicas import without_copies
@@ -64,6 +66,9 @@ thread."""
 
 SHAPES_WEIGHT = 4
 """Where several packs are planned at once, a group of shapes counts as this many."""
+
+UNSIFTED_RATIO = 16
+"""A log query reads this many recent rows for each wanted one, before it sifts any."""
 
 FIRST_KEYS = 3
 """Each Bloom filter key costs a request. So this many of a string's keys are tested
@@ -146,6 +151,7 @@ class Planner:
         self._columns = with_search(leaf.scan)
         self._shortcuts = leaf.evaluator.shortcuts
         self._tombstones = TombstoneFilter(found.tombstones)
+        self._bloom_queries: dict[int, BloomQuery | None] = {}  # by list of streams
         most = COMPARED_PACKS_EARLY_MAX if leaf.stops_early else COMPARED_PACKS_MAX
         in_order = leaf.sorted_packs(found.packs)
         if leaf.sampling and not self._shapes:
@@ -161,16 +167,85 @@ class Planner:
     def restrictions(self) -> Restrictions:
         return self._found.restrictions
 
-    def recent_tasks(self, stats: ReadStats) -> list[ScanTask]:
+    def recent_tasks(self, stats: ReadStats) -> Planned:
         """Return the tasks for the ingesters' fragments."""
+        recent = dict(enumerate(sorted(self._found.recent, key=self._leaf.bound_of)))
+        flushes, others = hot_flushes_of(recent)
+        if not (
+            flushes and self._found.sidecars and self._gains_from_packs(flushes[0])
+        ):
+            return self._local_tasks(recent, stats)
+        if self._leaf.early_stop is None:
+            hot = [self._unopened_hot(some) for some in counted_together(flushes)]
+        else:
+            hot = self._hot_in_turn(
+                flushes, UNSIFTED_RATIO * self._leaf.early_stop.limit
+            )
+        return [*self._local_tasks(others, stats), *hot]
+
+    def _gains_from_packs(self, flush: HotFlush) -> bool:
+        step = self._shapes
+        return bool(
+            self._shortcuts.from_rollups
+            or self._leaf.scan.prefilter.level_filter
+            or (step and step.is_useful)
+            or self._bloom_query_of(flush.first)
+        )
+
+    def _hot_in_turn(
+        self, flushes: Sequence[HotFlush], unsifted_rows: int
+    ) -> list[UnopenedPacks]:
+        """Plan each flush only when the scan reaches it, and its first rows apart."""
+        planned = []
+        for flush in flushes:
+            first, rest = flush.split(unsifted_rows)
+            unsifted_rows -= first.rows_max
+            if first.fragments:
+                planned.append(self._unopened_hot([first], sifts=False))
+            if rest.fragments:
+                planned.append(self._unopened_hot([rest]))
+        return planned
+
+    def _unopened_hot(
+        self, flushes: Sequence[HotFlush], *, sifts: bool = True
+    ) -> UnopenedPacks:
+        plan = partial(self._hot_tasks, flushes, sifts=sifts)
+        rank = min(flushes[0].fragments)
+        return UnopenedPacks(flushes[0].first, plan, len(flushes), rank)
+
+    def _hot_tasks(
+        self, flushes: Sequence[HotFlush], stats: ReadStats, *, sifts: bool
+    ) -> Planned:
+        assert self._found.sidecars is not None
+        sidecars = self._found.sidecars()
         tasks = []
-        recent = self._found.recent
-        if self._leaf.sampling:
-            recent = [*filter(None, map(self._leaf.sampling.of_recent, recent))]
-        for each in sorted(recent, key=self._leaf.bound_of):
-            if (fragment := self._tombstones.live(each, stats)) is not None:
+        packs: list[PackFragment] = []
+        for flush in flushes:
+            if (own := flush.packs(sidecars)) is None:
+                tasks += self._local_tasks(flush.fragments, stats)
+            packs += own or ()
+        if evaluator := self._shortcuts.from_rollups:
+            return [*tasks, *self._rollup_tasks(evaluator, packs, stats)]
+        step = self._shapes
+        if step and not step.query.is_ordered:
+            return [*tasks, *self._pack_tasks(packs, stats)]
+        for pack in packs:
+            groups = self._pruned(pack.row_groups(stats), stats)
+            if step and sifts and (parts := step.divided(groups)):
+                groups = step.all_sifted(parts, stats)
+            tasks += self._line_tasks(groups, stats)
+        return tasks
+
+    def _local_tasks(
+        self, recent: Mapping[int, Fragment], stats: ReadStats
+    ) -> list[ScanTask]:
+        tasks = []
+        sampling = self._leaf.sampling
+        for rank, each in recent.items():
+            sample = sampling.of_recent(each) if sampling else each
+            if sample and (fragment := self._tombstones.live(sample, stats)):
                 for part in self._around_overlaps(fragment):
-                    tasks += self._with_run_bytes(self._task_of(part))
+                    tasks += self._with_run_bytes(self._task_of(part, rank))
         return coalesced(self._cached(tasks, stats), stops_early=self._leaf.stops_early)
 
     def unopened(self, packs: Sequence[PackFragment]) -> list[UnopenedPacks]:
@@ -179,20 +254,20 @@ class Planner:
         groups: Iterable[list[PackFragment]] = counted_together(packs)
         if evaluator := self._shortcuts.from_rollups:
             plan = partial(self._rollup_tasks, evaluator)
-        elif not (packs and self._joins_shapes(waits=packs[0].waits)):
+        elif not (packs and self._joins_shapes(packs[0])):
             groups = ([pack] for pack in packs)
         return [
             UnopenedPacks(some[0], partial(plan, some), sum(p.weight for p in some))
             for some in groups
         ]
 
-    def _joins_shapes(self, *, waits: bool) -> bool:
+    def _joins_shapes(self, first: PackFragment) -> bool:
         """Return whether packs gain from one plan; each is pruned after the other."""
         step = self._shapes
         levels = self._leaf.scan.prefilter.level_filter
         if step is None or step.query.is_ordered:  # its tasks must come pack by pack
             return False
-        return not (waits and (self._bloom_query or levels))
+        return not (first.waits and (self._bloom_query_of(first) or levels))
 
     def is_independent(self, pack: PackFragment) -> bool:
         """Return whether another querier can scan the pack, knowing only its key."""
@@ -243,7 +318,7 @@ class Planner:
         if len(steps) == 1:
             return [*planned, *steps[0][1](stats)]
         for some, plan in steps:
-            rests = (replace(part.groups, rows=part.rest) for part in some if part.rest)
+            rests = (part.groups.with_rows(part.rest) for part in some if part.rest)
             first = min([*rests, *(p.groups for p in some)], key=self._leaf.bound_of)
             planned.append(UnopenedPacks(first, plan, SHAPES_WEIGHT))
         return planned
@@ -289,6 +364,8 @@ class Planner:
     def _line_tasks(self, groups: RowGroups, stats: ReadStats) -> list[ScanTask]:
         if not groups.rows:
             return []
+        if groups.copy:
+            return self._local_tasks(groups.copy.fragments_of(groups.rows), stats)
         columns = self._task_of(groups).columns
         copies_lines = columns.line and not columns.search
         task_bytes = self._task_bytes * (1 if copies_lines else 2)
@@ -301,9 +378,7 @@ class Planner:
         may_repeat = np.zeros(len(groups.rows.rows), np.bool_)
         if self._duplicates:
             may_repeat = self._duplicates.overlaps.touched(groups.streams, groups.runs)
-        return [
-            replace(groups, rows=r) for r in sampling.of_pack(groups.rows, may_repeat)
-        ]
+        return [groups.with_rows(r) for r in sampling.of_pack(groups.rows, may_repeat)]
 
     @cached_property
     def _shapes(self) -> ShapeStep | None:
@@ -330,7 +405,7 @@ class Planner:
     def _row_groups_task(self, groups: RowGroups) -> ScanTask:
         return with_pushdown(self._task_of(groups), groups, self._leaf.scan)
 
-    def _task_of(self, fragment: Fragment) -> ScanTask:
+    def _task_of(self, fragment: Fragment, rank: int | None = None) -> ScanTask:
         """Return the task that reads a fragment, with the row filters that it needs."""
         leaf, scan, relabel = self._leaf, self._leaf.scan, self._found.relabel
         tombstones = self._tombstones.touching(fragment)
@@ -354,7 +429,9 @@ class Planner:
                 )
             elif fragment.is_local and self._shortcuts.from_times:
                 access = AccessPath.TIMESTAMPS
-        return ScanTask(fragment, access, columns, duplicates, tombstones, relabel)
+        return ScanTask(
+            fragment, access, columns, duplicates, tombstones, relabel, rank=rank
+        )
 
     def _overlaps(self, fragment: Fragment) -> bool:
         return self._duplicates is not None and self._duplicates.overlaps.touch(
@@ -397,25 +474,26 @@ class Planner:
             ),
         ]
 
-    @cached_property
-    def _bloom_query(self) -> BloomQuery | None:
-        streams = self._found.packs[0].streams
-        relabel = self._found.relabel
-        return BloomQuery.of(
-            self._leaf.scan.prefilter, relabel(streams) if relabel else streams
-        )
+    def _bloom_query_of(self, fragment: Fragment) -> BloomQuery | None:
+        streams = fragment.streams
+        if id(streams) not in self._bloom_queries:
+            relabel = self._found.relabel
+            shown = relabel(streams) if relabel else streams
+            query = BloomQuery.of(self._leaf.scan.prefilter, shown)
+            self._bloom_queries[id(streams)] = query
+        return self._bloom_queries[id(streams)]
 
     def _pruned(self, groups: RowGroups, stats: ReadStats) -> RowGroups:
         rows, levels = groups.rows, self._leaf.scan.prefilter.level_filter
-        if rows and self._bloom_query is not None:
-            rows = _with_keys(groups, self._bloom_query, stats)
+        if rows and (query := self._bloom_query_of(groups)):
+            rows = _with_keys(groups, query, stats)
         if rows and levels is not None:
-            rows = with_levels(replace(groups, rows=rows), levels, stats)
+            rows = with_levels(groups.with_rows(rows), levels, stats)
         if rows is groups.rows:
             return groups
         stats.groups_without += len(groups.rows.row_groups) - len(rows.row_groups)
         stats.rows_without += groups.rows_max - rows.rows_max
-        return replace(groups, rows=rows)
+        return groups.with_rows(rows)
 
     def _cached(self, tasks: list[ScanTask], stats: ReadStats) -> list[ScanTask]:
         cache = self._leaf.cache
@@ -436,6 +514,7 @@ class Planner:
                 task.fragment,
                 AccessPath.CACHED,
                 partial=partial(found.pop, task.cache_key),
+                rank=task.rank,
             )
             if task.cache_key in found
             else task

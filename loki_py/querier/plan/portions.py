@@ -8,10 +8,9 @@ from functools import cached_property, partial
 import numpy as np
 import numpy.typing as npt
 
-from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.model.batch import Rows
 from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups
-from loki_py.querier.plan.shapes import Left, ShapeStep, decided_together
+from loki_py.querier.plan.shapes import ShapeStep
 from loki_py.querier.plan.tasks import ScanTask, UnsplitRows
 from loki_py.scan.spec import ReadStats
 
@@ -160,12 +159,7 @@ class Portions:
         shaped_bytes = sum(part.groups.line_bytes_max for part in parts)
         if shaped_bytes <= SIFTED_BYTES_MIN:
             return groups
-        left: Left = {}
-        for some in decided_together(parts):
-            checkpoint()
-            left |= step.sifted(some, stats)
-        [sifted] = step.by_pack(left)
-        return sifted
+        return step.all_sifted(parts, stats)
 
     @cached_property
     def _rates(self) -> tuple[Rows, Rows, npt.NDArray[np.float64], dict[str, int]]:

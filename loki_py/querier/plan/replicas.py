@@ -17,6 +17,7 @@ from loki_py.chunks.pack.digests import SLICE_SHIFT, PackDigests
 from loki_py.model.batch import Rows
 from loki_py.model.object_keys import parts_of_key
 from loki_py.model.runs import run_starts
+from loki_py.model.stream_list import StreamList
 from loki_py.querier.plan.pack_fragments import PackFragment
 from loki_py.scan.overlaps import overlap_in_time
 from loki_py.scan.spec import ReadStats
@@ -42,7 +43,7 @@ def without_copies(
     some = list(compress(some, overlaps))[:compared_max]
     if not some:
         return list(packs)
-    fingerprints = some[0].scan.chunks.streams.fingerprints
+    fingerprints = StreamList.of(some[0].streams).fingerprints
     found = some[0].scan.reader.digests([pack.ref for pack in some], stats)
     digests = {
         pack: _of_scan(own, pack, fingerprints)

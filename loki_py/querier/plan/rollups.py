@@ -5,7 +5,7 @@ Rollups also show which rows have a level, so that a filter can skip the others.
 
 from collections.abc import Iterator, Sequence
 from functools import partial
-from typing import cast
+from typing import TypeVar, cast
 
 from loki_py.chunks.pack.rollup_reader import (
     PackRollups,
@@ -15,6 +15,7 @@ from loki_py.chunks.pack.rollup_reader import (
     passing,
 )
 from loki_py.chunks.pack.selection import PackSelection
+from loki_py.querier.plan.hot_flushes import HotFlush
 from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups
 from loki_py.querier.plan.tasks import AccessPath, ScanTask
 from loki_py.scan.evaluators import RollupEvaluator
@@ -27,9 +28,12 @@ PACKS_MAX, ROWS_MAX = 16, 1 << 18
 the memory for rollups."""
 
 
-def counted_together(packs: Sequence[PackFragment]) -> Iterator[list[PackFragment]]:
+P = TypeVar("P", PackFragment, HotFlush)
+
+
+def counted_together(packs: Sequence[P]) -> Iterator[list[P]]:
     """Yield consecutive packs in groups, limited by PACKS_MAX and ROWS_MAX."""
-    group: list[PackFragment] = []
+    group: list[P] = []
     rows = weight = 0
     for pack in packs:
         rows, weight = rows + pack.rows_max, weight + pack.weight
@@ -61,7 +65,7 @@ def rolled_up(
     found, left = {}, []
     for at, task in enumerate(tasks):
         if not tables[at]:
-            left.append(RowGroups(reader, refs[at], chunks[at].selection))
+            left.append(packs[at].with_rows(chunks[at].selection))
             continue
         is_filtered = task.tombstones or task.duplicates
         exclude = task.filtered if is_filtered else None
@@ -70,7 +74,7 @@ def rolled_up(
         return [], left
     rollups, rest = counted([*found.values()], evaluator)
     pairs = zip(found, rest, strict=True)
-    left += [RowGroups(reader, pack.ref, rows) for pack, rows in pairs if rows]
+    left += [pack.with_rows(rows) for pack, rows in pairs if rows]
     if not len(rollups):
         return [], left
     stats.rows_summed += int(rollups.entries.sum())

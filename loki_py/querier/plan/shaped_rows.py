@@ -24,7 +24,7 @@ class ShapedRows(Fragment):
 
     source: RowGroups
     batch: EntryBatch
-    exact: RowGroups | None = None
+    exact: Fragment | None = None
     positions: Rows | None = None
 
     is_local = False

@@ -13,6 +13,7 @@ from typing import NamedTuple, TypeAlias
 import numpy as np
 import numpy.typing as npt
 
+from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.chunks.pack.decoding import metadata_names_of
 from loki_py.chunks.pack.footer import ShapeBlockRef
 from loki_py.chunks.pack.selection import PackSelection
@@ -83,14 +84,17 @@ class ShapeStep:
     def replaces_lines(self) -> bool:
         return self.query.replaces_lines and not self.is_relabelled
 
+    @property
+    def is_useful(self) -> bool:
+        query = self.query
+        return query.searches or query.parses(replaces_lines=self.replaces_lines)
+
     def ahead_bytes_of(self, pack: PackFragment) -> int:
         """Return how much to fetch with a pack's footer, to get its shapes too."""
         size_bytes = int(FLUSHED_SHARE * pack.ref.object_bytes)
         if size_bytes > min(AHEAD_BYTES_MAX, AHEAD_SHARE_MAX * pack.line_bytes):
             return 0
-        query = self.query
-        is_useful = query.searches or query.parses(replaces_lines=self.replaces_lines)
-        return size_bytes if is_useful else 0
+        return size_bytes if self.is_useful else 0
 
     def divided(
         self,
@@ -117,7 +121,7 @@ class ShapeStep:
             is_shaped &= ~excluded
         by_block = _by_block(rows, is_shaped.nonzero()[0], footer.shapes)
         parts = {
-            ref: RowGroups(groups.reader, groups.ref, rows.take(runs))
+            ref: groups.with_rows(rows.take(runs))
             for ref, runs in zip(footer.shapes, by_block, strict=True)
             if len(runs)
         }
@@ -142,6 +146,15 @@ class ShapeStep:
             left[part], _ = own.to_read(row)
             stats.rows_sifted += part.groups.rows_max - left[part].rows_max
         return left
+
+    def all_sifted(self, parts: Sequence[Shaped], stats: ReadStats) -> RowGroups:
+        """Return what may pass of a pack that was `divided`."""
+        left: Left = {}
+        for some in decided_together(parts):
+            checkpoint()
+            left |= self.sifted(some, stats)
+        [groups] = self.by_pack(left)
+        return groups
 
     def replaced(
         self, parts: Sequence[Shaped], stats: ReadStats
@@ -185,7 +198,7 @@ class ShapeStep:
                     min_ns=min(part.groups.min_ns for part in parts),
                     max_ns=max(part.groups.max_ns for part in parts),
                 )
-            yield RowGroups(parts[0].groups.reader, parts[0].groups.ref, rows)
+            yield parts[0].groups.with_rows(rows)
 
     def _shaped_rows(
         self,
@@ -207,7 +220,8 @@ class ShapeStep:
             return ShapedRows(part.groups, batch)
         counts = own.counts_by_run(row)
         runs = replace(rows.take(counts > 0), start_ns=FIRST_NS, end_ns=END_NS + 1)
-        exact = replace(part.groups, rows=runs)
+        copy = part.groups.copy
+        exact = copy.in_pack_order(runs) if copy else part.groups.with_rows(runs)
         return ShapedRows(part.groups, batch, exact, own.positions_of(row, counts))
 
     def _metadata_bytes_of(self, rows: PackSelection) -> int:

@@ -12,6 +12,7 @@ from loki_py.model.label_policy import Restrictions
 from loki_py.model.labels import LabelSet
 from loki_py.model.runs import StreamRuns
 from loki_py.model.tombstones import NO_TOMBSTONES, StreamTombstones, Tombstones
+from loki_py.querier.plan.hot_flushes import Sidecars
 from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups
 from loki_py.querier.plan.shaped_rows import ShapedRows
 from loki_py.scan.duplicates import DuplicateFilter
@@ -33,6 +34,7 @@ class TenantFragments:
         relabel: returns the label sets as a query over several tenants shows them.
         restrictions: the caller's; the fragments have only the streams that satisfy
             them.
+        sidecars: makes a reader for those of the hot tier.
     """
 
     recent: Sequence[Fragment] = ()
@@ -41,6 +43,7 @@ class TenantFragments:
     live_from_ns: int | None = None
     relabel: Relabel | None = None
     restrictions: Restrictions = ()
+    sidecars: Callable[[], Sidecars] | None = None
 
 
 class AccessPath(StrEnum):
@@ -74,6 +77,8 @@ class ScanTask:
         relabel: see `TenantFragments`.
         cache_key: the key of the partial result in the cache; b"" if it is not cached.
         partial: returns the partial result, for CACHED and ROLLUP.
+        rank: the place of an ingester's fragment among those of the scan. It orders
+            entries with equal timestamps.
     """
 
     fragment: Fragment
@@ -84,6 +89,7 @@ class ScanTask:
     relabel: Relabel | None = None
     cache_key: bytes = b""
     partial: Callable[[], object] | None = None
+    rank: int | None = None
 
     @property
     def has_filters(self) -> bool:
@@ -128,6 +134,7 @@ class UnsplitRows:
     fragment: RowGroups
     split: "Callable[[int, ReadStats], Sequence[ScanTask | UnsplitRows]]"
     rows_min: int = 0
+    rank = None
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -139,11 +146,13 @@ class UnopenedPacks:
         tasks: fetches their footers, filters and rollups, and returns their tasks.
             Rows that need further requests are returned as `UnopenedPacks`. Blocking.
         count: the number of packs, weighted; see `PackFragment.weight`.
+        rank: at most that of their tasks, if they are in the hot tier.
     """
 
-    fragment: PackFragment | RowGroups
+    fragment: Fragment
     tasks: "Callable[[ReadStats], Planned]"
     count: int = 1
+    rank: int | None = None
 
 
 Planned = Sequence[ScanTask | UnsplitRows | UnopenedPacks]

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from itertools import chain
 from typing import TypeVar
 
@@ -20,6 +21,7 @@ from loki_py.model.stream_list import StreamList
 from loki_py.model.tombstones import FOR_EVER, NO_TOMBSTONES, Tombstones
 from loki_py.querier.plan.tasks import TenantFragments
 from loki_py.querier.plan.tombstones import live_streams
+from loki_py.querier.sources.pack_readers import SidecarReader
 from loki_py.querier.sources.packs import StoreReader
 from loki_py.scan.spec import NOTHING_SKIPPED, TIMES_ONLY, Scan, Skipped
 from loki_py.scan.stream_numbers import distinct_streams
@@ -136,8 +138,9 @@ class Sources:
             version = Version(
                 scan.since, changes, stored.spans, live.tombstones.requests
             )
+        sidecars = partial(SidecarReader, self.store.caches)
         return Selected(
-            [replace(live, recent=recent, packs=stored.fragments)],
+            [replace(live, recent=recent, packs=stored.fragments, sidecars=sidecars)],
             sum(each.chunks_matched for each in selections) + stored.chunks_matched,
             max(streams, stored.streams_matched),
             stored.line_bytes,
