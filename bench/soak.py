@@ -60,7 +60,6 @@ SETTINGS = {
     "compactor.retention_delete_delay": "5m",
     "ingester.hot_tier_size": "128MB",
     "ingester.unordered_writes_window": "1h",
-    "pattern_ingester.enabled": "true",
     "server.cache_scale": "0.01",  # so that caches fill early
     **{key: f"{mib}MB" for key, mib in WORK_MIB.items()},
 }

@@ -52,7 +52,6 @@ OVERRIDES = f"""overrides:
 """
 SETTINGS = {
     "auth_enabled": "true",
-    "pattern_ingester.enabled": "true",
     "distributor.max_inflight_size": "256MB",
 }
 

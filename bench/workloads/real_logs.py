@@ -197,6 +197,13 @@ class RealLogs:
             f"sum by (service_name) (bytes_over_time({ALL} [{step_s}s]))",
             Samples(step_s, by, pl.col("line_bytes").sum()),
         )  # fmt: skip
+        # Shapes have no rule for `decolorize`.
+        parsed = f"{ALL} | decolorize {ANY_FORMAT}"
+        yield Query.over(
+            self, "parse_every_line",
+            f"sum by (no_field) (count_over_time({parsed} [{step_s}s]))",
+            Samples(step_s),
+        )  # fmt: skip
         word, words = self._word(0.05), "(?i)error|exception|fail"
         hour = self.start_ns + 13 * HOUR_NS, self.start_ns + 14 * HOUR_NS
         for name, stage, text, times in (
@@ -290,6 +297,9 @@ class RealLogs:
                 )
 
     def _insights(self) -> Iterator[Query]:
+        yield Query.over(
+            self, "patterns", ALL, Estimate(), kind="insight", route="patterns"
+        )
         times = self.end_ns - INSIGHT_NS, self.end_ns
         for name in ("changes", "fields"):
             yield Query.over(

@@ -122,6 +122,8 @@ class Estimate(Entries):
 
     def parsed(self, body: bytes) -> Result:
         data = json.loads(body)["data"]
+        if isinstance(data, list):  # patterns
+            return {"entries": sum(n for each in data for _, n in each["samples"])}
         return {"entries": data.get("selection", data)["lines"]}
 
 

@@ -3,6 +3,7 @@
 import struct
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from operator import methodcaller
 from typing import Any, TypeAlias
 
 import numpy as np
@@ -120,7 +121,7 @@ class EntryBatch:
         index = array_of(pa.int64(), rows.astype(np.int64, copy=False))
 
         def taken(column: "pa.Array") -> "pa.Array":
-            if views.is_viewed(column):
+            if isinstance(column, pa.StringViewArray):
                 return views.taken(column, rows)
             return pc.call_function("array_take", [column, index])
 
@@ -128,7 +129,7 @@ class EntryBatch:
 
     def filter(self, mask: npt.NDArray[np.bool_]) -> "EntryBatch":
         """Return the rows where `mask` is true, in order."""
-        rows = np.flatnonzero(mask)
+        rows = mask.nonzero()[0]
         if len(rows) == len(mask):
             return self
         return self.take(rows) if len(rows) else self.slice(0, 0)
@@ -140,7 +141,7 @@ class EntryBatch:
         return self._with_columns(
             self.stream[start:end],
             self.timestamp_ns[start:end],
-            lambda c: c.slice(start, end - start),
+            methodcaller("slice", start, end - start),
         )
 
     def copy(self) -> "EntryBatch":
@@ -308,8 +309,8 @@ def concat(batches: Sequence[EntryBatch]) -> EntryBatch:
     if len(batches) == 1:
         return batches[0]
     first = batches[0]
-    assert all(batch.streams is first.streams for batch in batches)
-    names = list(dict.fromkeys(name for batch in batches for name in batch.metadata))
+    assert len({id(batch.streams) for batch in batches}) == 1
+    names = list(dict.fromkeys([name for batch in batches for name in batch.metadata]))
     if len(names) > METADATA_COLUMNS_MAX:
         keep = _names_with_columns(names)
         return concat([with_names_in_rest(batch, keep=keep) for batch in batches])
@@ -332,7 +333,7 @@ def concat(batches: Sequence[EntryBatch]) -> EntryBatch:
             name: pa.concat_arrays([(batch.fields or {})[name] for batch in batches])
             for name in first.fields
         },
-        first.found if all(batch.found == first.found for batch in batches) else "",
+        first.found if len({batch.found for batch in batches}) == 1 else "",
     )
 
 

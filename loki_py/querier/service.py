@@ -337,8 +337,13 @@ class Querier:
         return await self._scan(context, leaf, selected)
 
     async def _scan(
-        self, context: QueryContext, leaf: LeafScan, selected: Selected
+        self,
+        context: QueryContext,
+        leaf: LeafScan,
+        selected: Selected,
+        then: Callable[[], None] | None = None,
     ) -> LeafOutcome:
+        """Execute a leaf. If a runner is free, its thread also calls `then`."""
         if selected.missing:
             raise DataUnreadable("; ".join(selected.missing))
         context.expect(
@@ -349,7 +354,8 @@ class Querier:
             # do not know the cutoff, so they must bypass their result caches.
             afresh = replace(leaf.spec.query, afresh=True)
             leaf = replace(leaf, spec=replace(leaf.spec, query=afresh))
-        run = LeafRun(leaf, context, self.executor.threads_of(context.tenant))
+        threads = self.executor.threads_of(context.tenant)
+        run = LeafRun(leaf, context, threads)
         is_shardable = leaf.spec and not leaf.stops_early and len(selected.tenants) == 1
         sharded = self._shards.scanner() if self._shards and is_shardable else None
 
@@ -359,6 +365,8 @@ class Querier:
                 sharded(run, planners[0])
             else:
                 run.scan(planners, [k for p in planners for k in p.unopened(p.packs)])
+            if then:
+                threads.run_if_free(then)
 
         try:
             if any(each.recent or each.packs for each in selected.tenants):
@@ -423,18 +431,29 @@ class Querier:
             found = await _all_of([select(leaf.scan) for leaf in leaves])
             if not refresh or refresh.accepts(plan, [each.version for each in found]):
                 break
-        outcomes = await _all_of([*map(partial(self._scan, context), leaves, found)])
+        results = []
+
+        def finish() -> None:
+            results.append(refresh.finish(plan) if refresh else plan.finish())
+
+        # Finishing on the thread of the only leaf saves a change of threads.
+        then = finish if len(leaves) == 1 and not query.shared else None
+        scan = partial(self._scan, context, then=then)
+        outcomes = await _all_of([*map(scan, leaves, found)])
+        if results:
+            return results[0], outcomes
         is_small = (
             query.spec.instant and context.memory.taken <= INLINE_FINISH_BYTES_MAX
         )
         is_complete = not (query.is_too_old or any(each.gone for each in found))
         if query.shared and is_small and is_complete and isinstance(plan, MetricPlan):
             plan = query.shared.remember(plan)
-        finish = partial(refresh.finish, plan) if refresh else plan.finish
         is_quick = isinstance(plan, LogPlan) and plan.leaf.evaluator.finishes_quickly
         if is_small or (is_quick and not (refresh and refresh.is_narrowed)):
-            return finish(), outcomes
-        return await self.executor.call(finish), outcomes
+            finish()
+        else:
+            await self.executor.call(finish)
+        return results[0], outcomes
 
     def _plan(
         self, query: "_Query", tenant: str, refresh: Refresh[Any] | None

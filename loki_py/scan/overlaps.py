@@ -66,12 +66,17 @@ def _shared_times(
     fragments: Sequence[Fragment], origins: Sequence[str]
 ) -> tuple[_Intervals, _Mask]:
     """Return the times that several origins cover, and which fragments reach them."""
+    none = _Intervals(*np.zeros((3, 0), np.int64)), np.zeros(len(fragments), np.bool_)
     if len(set(origins)) < 2:
-        none = np.zeros(0, np.int64)
-        return _Intervals(none, none, none), np.zeros(len(fragments), np.bool_)
+        return none
     low = np.array([each.min_ns for each in fragments], np.int64)
-    high = np.array([each.max_ns for each in fragments], np.int64).clip(low)
-    times = _shared(np.zeros_like(low), _numbered(origins), low, high)
+    high = np.maximum([each.max_ns for each in fragments], low)
+    origin = _numbered(origins)
+    order = low.argsort()
+    follows_gap = low[order[1:]] > np.maximum.accumulate(high[order[:-1]])
+    if (follows_gap | (origin[order[1:]] == origin[order[:-1]])).all():
+        return none
+    times = _shared(np.zeros_like(low), origin, low, high)
     return times, times.meet(low, high)
 
 

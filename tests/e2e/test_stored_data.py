@@ -26,7 +26,9 @@ def test_data_of_an_earlier_version_gives_the_same_results(release, tmp_path):
     """
     extract(ARCHIVES / f"{release}.tar.gz", tmp_path)
     wanted = json.loads((tmp_path / "answers.json").read_text(encoding="utf-8"))
-    wanted |= {k: lines_by_level(v) for k, v in wanted.items() if "/patterns" in k}
+    for key in [key for key in wanted if "/patterns" in key]:
+        # That release had no pattern for the errors, which are JSON without a message.
+        wanted[key] = {**lines_by_level(wanted[key]), "error": LINES}
     with Server(SETTINGS, directory=tmp_path) as server:
         server.start()
         assert responses_of(server) == wanted

@@ -515,6 +515,25 @@ def test_tails_of_old_and_new_readers_show_each_line_once(new_cluster, released)
             assert sorted(shown) == sorted([*lines, "end"])
 
 
+def test_patterns_work_on_old_and_new_readers_during_an_upgrade(new_cluster, released):
+    cluster = new_cluster(**{"pattern_ingester.enabled": "true"})
+    nodes = start_last_release(cluster, released)
+    for node in nodes[1:4]:
+        assert node.stop() == 0
+        node.prefix = ()
+        cluster.restart(node)
+    lines = [(time.time_ns(), f"order {n} was paid") for n in range(20)]
+    with nodes[0].api() as api:
+        assert api.push([({"app": "shop"}, lines)]).status == 204
+
+    def counts_at(reader):
+        with reader.api() as api:
+            found = api.get("/loki/api/v1/patterns", query='{app="shop"}').data()
+        return {each["pattern"]: sum(n for _, n in each["samples"]) for each in found}
+
+    until(lambda: [*map(counts_at, nodes[3:5])] == [{"order <_> was paid": 20}] * 2)
+
+
 def test_disk_lost_during_an_upgrade_is_repaired_and_no_request_fails(
     new_cluster, released
 ):

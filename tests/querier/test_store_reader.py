@@ -24,6 +24,7 @@ from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.memory import QueryMemory, Reservation
 from loki_py.querier.plan import planner
 from loki_py.querier.sources import index as store_index
+from loki_py.querier.sources import pack_readers
 from loki_py.querier.sources import packs as reader_module
 from loki_py.querier.sources.packs import StoreReader
 from loki_py.scan.spec import Columns, ReadStats, Skipped
@@ -475,7 +476,7 @@ async def test_entries_in_two_packs_are_returned_once(bucket, reader):
 async def test_footers_are_cached_up_to_a_size(
     bucket, clock, monkeypatch, bytes_max, fetched
 ):
-    monkeypatch.setattr(reader_module, "FOOTERS_BYTES_MAX", bytes_max)
+    monkeypatch.setattr(pack_readers, "FOOTERS_BYTES_MAX", bytes_max)
     bucket.flush(entries(1))
     bucket.flush(entries(1, start=5))
     found, stats = (

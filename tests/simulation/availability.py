@@ -13,9 +13,23 @@ from simulation.entries import DAY_NS, MINUTE_NS
 from simulation.nodes import Node
 from simulation.operations import all_of, check_query
 from simulation.platform.scheduler import SCHEDULER
-from simulation.queries import EVERYTHING, LogQuery, SeriesQuery
+from simulation.queries import (
+    EVERYTHING,
+    LogQuery,
+    MetricQuery,
+    SeriesQuery,
+    random_filter,
+)
 from simulation.recovery import end_steps, heal
-from simulation.steps import TENANTS, NotPossible, Violation, in_cluster, step
+from simulation.steps import (
+    NODES,
+    TENANTS,
+    NotPossible,
+    Violation,
+    in_cluster,
+    step,
+    with_bucket,
+)
 from simulation.world import World
 
 AGES_HOURS = (0, 0, 2, 30, 54)
@@ -141,6 +155,40 @@ def claim_in_outage(world, rng, *, down):
         )
     world.is_calm = False
     end_steps(world)
+
+
+@step(0.7, share=0.8, fits=with_bucket, is_exclusive=True, node=NODES, tenant=TENANTS)
+def read_hot_tier(world, rng, *, node, tenant):
+    """Flush new lines, and query them while the bucket is down.
+
+    Such a query may still fail: if its listing of the index is due, or if the lines
+    have left the hot tier.
+    """
+    if "bucket" in world.network.weather:
+        raise NotPossible
+    start_ns = (SCHEDULER.true_ns() // MINUTE_NS - 1) * MINUTE_NS
+    operations.push(world, rng, node=node, tenant=tenant, lines=20)
+    administration.flush(world, rng, node=node, everywhere=1)
+    model = world.tenants[tenant]
+    chosen = random_filter(rng, [*model.sent.values()][-1])
+    span = start_ns, start_ns + 5 * MINUTE_NS
+    counts = partial(MetricQuery, by=["detected_level"], step_ns=MINUTE_NS)
+    check_query(world, world.serving(node, "querier"), model, SeriesQuery(*span))
+    world.in_background(
+        partial(faults.bucket_trouble, world, rng, state="down", seconds=5)
+    )
+    SCHEDULER.sleep(0.01)
+    for query in (
+        counts(EVERYTHING, *span),
+        counts(chosen, *span),
+        LogQuery(chosen, *span),
+    ):
+        response = check_query(world, world.serving(node, "querier"), model, query)
+        if (
+            response.is_ok
+            and world.network.weather.get("bucket") == faults.WEATHER["down"]
+        ):
+            world.reach("hot tier read while the bucket is down")
 
 
 def _query_all(world: World, querier: Node) -> None:

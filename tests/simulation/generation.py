@@ -148,14 +148,17 @@ SHAPE_THRESHOLDS = {
     "chunks.pack.shape_writer.BLOCK_ROWS": (30, 1 << 16),
     "chunks.pack.shape_writer.STRETCH_ROWS": (20, 1 << 15),
     "chunks.pack.shape_writer.ROWS_MIN": (1, 4),
+    "ingester.blocks.sidecars.LINE_BYTES_MIN": (0, 0, 2_000),
     "logql.shapes.rule.TRIAL_BYTES_MIN": (0, 1 << 20),
+    "querier.plan.hot_flushes.ROWS_MIN": (0, 0, 10),
+    "querier.plan.planner.UNSIFTED_RATIO": (0, 1),
     "querier.plan.portions.RARE_RATIO": (0, 4),
     "querier.plan.portions.SIFTED_BYTES_MIN": (0,),
     "querier.plan.shapes.JOINED_ROWS_MAX": (50, 150_000),
     "querier.sources.pack_readers.SHAPES_BYTES_MAX": (20_000, 1 << 27),
     "shaping.shaper.FEW_SHAPES": (1, 8, 128),
 }
-"""With these, small packs have shapes of every kind, and log queries use them too."""
+"""With these, small packs have shapes and sidecars, and log queries use them too."""
 
 ACTIVITIES = ((1, 1, 1), (20, 4, 1), (60, 1, 1))
 """The relative weights with which steps pick each tenant; a seed uses one triple."""

@@ -26,6 +26,7 @@ from simulation.queries import (
     RESTRICTION,
     Filter,
     LogQuery,
+    PatternQuery,
     Query,
     SeriesQuery,
     dashboard,
@@ -54,6 +55,8 @@ TAILS_MAX = 9
 """Open tails of a tenant. The store allows ten, and may still be closing one."""
 
 RESTRICTED_EVERY = 5
+
+PATTERNS = "/loki/api/v1/patterns"
 
 OPTIMIZATIONS = {
     "Bloom filters": ("skipped", "rowGroups", "withoutText"),
@@ -156,7 +159,15 @@ def push_again(world, rng, *, node, tenant, lines):
     share=1,
     node=NODES,
     tenant=("large", *TENANTS),
-    kind=("random", "random", "random", "dashboard", "everything", "series"),
+    kind=(
+        "random",
+        "random",
+        "random",
+        "dashboard",
+        "everything",
+        "series",
+        "patterns",
+    ),
 )
 def query(world, rng, *, node, tenant, kind):
     """Send a query, and compare its response with the model."""
@@ -165,6 +176,9 @@ def query(world, rng, *, node, tenant, kind):
         chosen = _panel_of(world, rng)
     elif kind == "random" and model.sent:
         chosen = random_query(rng, rng.choice(list(model.sent.values())))
+    elif kind == "patterns":
+        start_ns = world.first_day_ns
+        chosen = PatternQuery(start_ns, start_ns + DASHBOARD_DAYS * DAY_NS)
     else:
         chosen = all_of(world, series=kind == "series")
     check_query(world, world.serving(node, "querier"), model, chosen)
@@ -342,7 +356,9 @@ def _refusals_in(response: Response, path: str) -> str:
     return response.body.decode() if response.is_refused else ""
 
 
-def check_query(world: World, node: Node, tenant: TenantModel, chosen: Query) -> None:
+def check_query(
+    world: World, node: Node, tenant: TenantModel, chosen: Query
+) -> Response:
     """Check a query; repeat some as a restricted reader, who finds the caches warm.
 
     A query whose error offers a partial response is repeated as one.
@@ -353,6 +369,7 @@ def check_query(world: World, node: Node, tenant: TenantModel, chosen: Query) ->
     world.queries_count += 1
     if world.queries_count % RESTRICTED_EVERY == 0 and node.is_running:
         _check_response(world, node, tenant, chosen, RESTRICTION)
+    return response
 
 
 def _check_response(
@@ -364,8 +381,7 @@ def _check_response(
     *,
     allows_partial: bool = False,
 ) -> Response:
-    is_series = isinstance(chosen, SeriesQuery)
-    path = SERIES if is_series else QUERY_RANGE
+    path = {SeriesQuery: SERIES, PatternQuery: PATTERNS}.get(type(chosen), QUERY_RANGE)
     params, may_warn = chosen.params(), world.lost_s is not None
     params |= {PARTIAL: "true"} if allows_partial else {}
     if selectors:
@@ -380,7 +396,7 @@ def _check_response(
             raise Violation(f"a valid query is refused: {what}: {response}")
         return response
     body = response.json()
-    result = body["data"] if is_series else body["data"]["result"]
+    result = body["data"]["result"] if path == QUERY_RANGE else body["data"]
     size = sum(len(each.get("values", "1")) for each in result)
     world.note(f"  query of {what}: {size} of {len(bounds.must)}..{len(bounds.may)}")
     warnings = body.get("warnings", [])
@@ -401,7 +417,7 @@ def _check_response(
     world.reach("responses compared")
     if selectors:
         world.reach("restricted responses compared")
-    if not is_series:
+    if path == QUERY_RANGE:
         _note_optimizations(world, body["data"]["stats"])
     return response
 

@@ -5,7 +5,7 @@ A result is correct if it contains every entry in `must`, and none outside `may`
 
 import json
 import random
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
@@ -96,7 +96,7 @@ def random_filter(rng: random.Random, sample: Entry) -> Filter:
         (
             found,
             found.containing(word),
-            found.containing(sample.id),
+            found.containing(sample.id[: rng.choice((9, None))]),
             found.containing("level=error"),
             found.then('!= "cart"', lambda e: "cart" not in e.line),
             found.then('|~ "(?i)timeout"', lambda e: "timeout" in e.line.lower()),
@@ -262,7 +262,34 @@ class SeriesQuery:
         return f"series are missing: {some_of(missing)}" if missing else ""
 
 
-Query = LogQuery | MetricQuery | SeriesQuery
+@dataclass(frozen=True)
+class PatternQuery:
+    """The patterns of all streams, which count each line once, by level and hour."""
+
+    start_ns: int
+    end_ns: int
+
+    def params(self) -> dict[str, object]:
+        span = {"start": self.start_ns, "end": self.end_ns, "step": "1h"}
+        return {"query": EVERYTHING.text, **span}
+
+    def difference(self, result: list, must: set[Entry], may: set[Entry]) -> str:
+        found = Counter()
+        for each in result:
+            for at_s, count in each["samples"]:
+                found[each["level"], at_s * SECOND_NS // HOUR_NS] += count
+        wrong = (self._counts(must) - found) + (found - self._counts(may))
+        return f"patterns are miscounted: {some_of(wrong.items())}" if wrong else ""
+
+    def _counts(self, entries: set[Entry]) -> Counter:
+        return Counter(
+            (e.labels["detected_level"], e.timestamp_ns // HOUR_NS)
+            for e in entries
+            if self.start_ns <= e.timestamp_ns < self.end_ns
+        )
+
+
+Query = LogQuery | MetricQuery | SeriesQuery | PatternQuery
 
 
 def dashboard(start_ns: int, end_ns: int) -> list[Query]:

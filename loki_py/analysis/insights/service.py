@@ -34,9 +34,8 @@ ERRORS_BYTES_MAX = 16 << 30
 row groups that have none."""
 
 COUNTED_FACTOR = 10
-EXAMPLES_FACTOR = 2
-"""Messages are counted if there are COUNTED_FACTOR times as many lines as the sample
-takes. The sample is then drawn from only EXAMPLES_FACTOR times its size."""
+"""Messages are counted if there are this many times as many lines as the sample takes.
+The sample then only gives examples and errors, so little more than its size is read."""
 
 BASELINE_FACTOR = 4
 """The default baseline is this many times as long as the selection."""
@@ -199,10 +198,12 @@ async def _filled(
     if request.counts_messages and are_many and is_countable(query):
         step_ns = -((request.start_ns - request.end_ns) // INTERVALS)
         counts = await counted(scans, query, extent, Steps(request.start_ns, step_ns))
-        share = min(share, _share_for(EXAMPLES_FACTOR * size, counts.lines))
+        share = min(share, _share_for(size, counts.lines))
         scan = replace(scan, start_ns=extent.start_ns, end_ns=extent.end_ns)
     new = partial(Reservoir, query, size)
-    reservoir = await scans.read(scan, new, share, rows_min=size)
+    reservoir = await scans.read(
+        scan, new, share, rows_min=size // 4 if counts else size
+    )
     errors = reservoir.errors
     wider = min(1.0, ERRORS_BYTES_MAX / max(extent.line_bytes, 1))
     are_few = errors.matched.total() * wider / errors.share <= errors.size

@@ -203,7 +203,8 @@ class _Counter:
             texts = batch.fields[_FIELD]
             weight = np.ones(len(batch))
         used, text = dense_ids(texts.indices.to_numpy())
-        keys, key = dense_ids(cell * len(used) + text)
+        coded = pa.array(cell * len(used) + text).dictionary_encode()
+        keys = coded.dictionary.to_numpy()
         stratum, step, text = np.unravel_index(keys, [*map(len, (strata, steps, used))])
         names = [dict(services[n]).get(SERVICE, "") for n in strata // len(levels)]
         lines = {
@@ -211,12 +212,14 @@ class _Counter:
             "service": pa.array(names).take(stratum),
             "level": levels.take(strata[stratum] % len(levels)),
             "step": steps.take(step) + step_min,
-            "weight": np.bincount(key, weight),
+            "weight": np.bincount(coded.indices.to_numpy(), weight),
         }
         return _Partial(texts.dictionary.take(used), pa.table(lines), len(batch))
 
     def bytes_of(self, partial: _Partial | None) -> int:
-        return int(partial.texts.nbytes + partial.lines.nbytes) if partial else 0
+        return (
+            sum(each.get_total_buffer_size() for each in partial[:2]) if partial else 0
+        )
 
     def add(self, partial: _Partial | None) -> None:
         if partial is None:

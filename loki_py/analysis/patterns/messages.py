@@ -71,7 +71,7 @@ def line_pattern_of(frame: str, template: str) -> str:
 
 def _of_series(kernel: str, texts: pl.Series) -> pl.Series:
     strings = texts.cast(pl.String).to_arrow(compat_level=pl.CompatLevel.oldest())
-    found = pl.Series(texts.name, _rewritten(kernel, strings))
+    found = pl.Series("text", _rewritten(kernel, strings))
     return with_nulls(found, true_in(texts.is_null())) if texts.has_nulls() else found
 
 

@@ -1,5 +1,6 @@
 """Requests and responses, independent of any route.
 
-Requests: `path_prefix`, `sockets`, `requests`, `parameters`, `partial`, `bodies`.
+Requests: `path_prefix`, `sockets`, `requests`, `parameters`, `arguments`, `partial`,
+`bodies`.
 Responses: `responses`, `errors`, `pages`, `sending`.
 """

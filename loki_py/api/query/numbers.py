@@ -1,6 +1,5 @@
 """Sample values and times as strings, formatted as in Loki's responses."""
 
-from collections.abc import Iterator
 from decimal import Decimal
 from itertools import pairwise
 
@@ -11,8 +10,9 @@ import pyarrow.compute as pc
 
 from loki_py.base.kernels.sandbox import Output, run
 from loki_py.base.time_units import NS_PER_MS
-from loki_py.model.batch import bytes_of, offsets_of, value_bytes_of
+from loki_py.model.batch import buffers_of, value_bytes_of
 from loki_py.model.results import Floats, Indices, Matrix
+from loki_py.model.runs import run_starts
 
 _NAMED = {"nan": "NaN", "inf": "+Inf", "-inf": "-Inf"}
 _EXACT_MAX = 2.0**53
@@ -89,12 +89,13 @@ def seconds_of(timestamp_ns: Indices) -> list[int | float]:
     return [m // 1_000 if m % 1_000 == 0 else m / 1_000 for m in ms.tolist()]
 
 
-def points_of(matrix: Matrix) -> Iterator[memoryview]:
-    """Yield the points of each series as JSON: `[time,"value"],[time,"value"]`."""
+def points_of(matrix: Matrix) -> list[memoryview]:
+    """Return the points of each series as JSON: `[time,"value"],[time,"value"]`."""
     times = msgspec.json.encode(seconds_of(matrix.timestamp_ns))[1:-1] + b","
     commas = np.flatnonzero(np.frombuffer(times, np.uint8) == ord(","))
     time_start = np.append(0, commas + 1).astype(np.uint32)
-    _, cuts = np.unique(matrix.offsets[:-1] // POINTS_AT_ONCE, return_index=True)
+    cuts = run_starts(matrix.offsets[:-1] // POINTS_AT_ONCE)
+    found = []
     for first, last in pairwise([*cuts.tolist(), len(matrix.labels)]):
         offsets = matrix.offsets[first : last + 1]
         own = slice(offsets[0], offsets[-1])
@@ -104,12 +105,13 @@ def points_of(matrix: Matrix) -> Iterator[memoryview]:
             "print_points",
             *(last - first, np.diff(offsets), times, time_start),
             *(matrix.step[own].astype(np.uint32), code),
-            *(bytes_of(strings), offsets_of(strings)),
+            *buffers_of(strings),
             Output(np.uint8, len(code) * (_POINT_BYTES_MAX + longest)),
             Output(np.uint32, last - first),
         )
         points = memoryview(printed[: end[-1]].tobytes())
-        yield from (points[a + 1 : b] for a, b in pairwise([0, *end.tolist()]))
+        found += [points[a + 1 : b] for a, b in pairwise([0, *end.tolist()])]
+    return found
 
 
 def _coded(values: Floats) -> "tuple[Indices, pa.LargeStringArray]":

@@ -27,7 +27,7 @@ from loki_py.api.query.encode import (
 )
 from loki_py.api.query.legacy import encode_legacy_result, query_with_regexp
 from loki_py.api.query.stats import QUERY_RESPONSE, stats_of
-from loki_py.api.route import GET_POST, LokiRoute
+from loki_py.api.route import GET_POST, FrequentRoute
 from loki_py.errors import RequestRejected, ValidationFailed
 from loki_py.logql.parser import parse_syntax
 from loki_py.logql.printer import pretty
@@ -35,7 +35,7 @@ from loki_py.model.batch import total_bytes_of
 from loki_py.model.results import Streams
 from loki_py.querier.requests import InstantRequest, QueryResponse, RangeRequest
 
-router = APIRouter(route_class=LokiRoute)
+router = APIRouter(route_class=FrequentRoute)
 
 _FLAGS_HEADER = "x-loki-response-encoding-flags"
 _TAGS_HEADER = "x-query-tags"

@@ -21,6 +21,7 @@ from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
 from contextvars import Token, copy_context
 from dataclasses import dataclass, field
+from operator import attrgetter
 from typing import Any, Generic, NamedTuple, ParamSpec, Self, TypeAlias, TypeVar
 
 from loki_py.base.runtime.checkpoints import Preemptible, current_job
@@ -256,7 +257,7 @@ class Scheduler:
 
     def yield_to_lighter(self, tenant: str) -> None:
         """Pause this thread while a tenant that used less CPU has a new request."""
-        if all(job.tenant == tenant for job in tuple(self._priority_until_s)):
+        if {*map(attrgetter("tenant"), tuple(self._priority_until_s))} <= {tenant}:
             return
         with suppress(RuntimeError):
             asyncio.get_running_loop()

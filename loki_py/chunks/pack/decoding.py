@@ -27,10 +27,15 @@ _TEXT_TYPE = pa.large_string()
 
 
 class FetchedRows(NamedTuple):
-    """Rows of a pack, and the bytes of the columns that are to be decoded."""
+    """Rows of a pack, and the bytes of the columns that are to be decoded.
+
+    Attributes:
+        timestamp_ns: those of all rows of the runs, if known to be in the time range.
+    """
 
     selection: PackSelection
     fetched: Fetched
+    timestamp_ns: Timestamps | None = None
 
 
 def layout_of(selection: PackSelection, columns: Columns) -> Hashable:
@@ -203,7 +208,7 @@ def verified(
 ) -> "tuple[Excerpt, list[pa.Buffer]]":
     """Return one excerpt with these columns of all `parts`, and its verified bytes."""
     excerpts, data = [], []
-    for selection, fetched in parts:
+    for selection, fetched, _ in parts:
         excerpts.append(_excerpt_of(selection, names))
         data += selection.footer.checksums.checked(fetched, excerpts[-1].ranges())
     return Excerpt.joined(excerpts), data

@@ -8,7 +8,6 @@ from typing import NamedTuple
 import numpy as np
 
 from loki_py.chunks.pack.decoding import (
-    Decoded,
     FetchedRows,
     column_names_of,
     decoded,
@@ -19,7 +18,7 @@ from loki_py.chunks.pack.decoding import (
 from loki_py.chunks.pack.page_search import searched_pages
 from loki_py.chunks.pack.reader import row_read
 from loki_py.chunks.pack.selection import PackSelection
-from loki_py.model.batch import EntryBatch
+from loki_py.model.batch import EntryBatch, Timestamps, joined_arrays
 from loki_py.scan.line_search import EVERY_LINE, SEARCHED_ROWS_MIN, Needle
 from loki_py.scan.spec import TIMES_ONLY, Columns
 
@@ -44,46 +43,57 @@ def scanned(parts: Sequence[FetchedRows], columns: Columns) -> Iterator[Scanned]
     """Decode each part as `row_read` does, minus rows that the search rules out.
 
     Adjacent parts with the same column layout are decoded and searched together.
+    `columns.limit` applies to all parts together, so they must have no common entry.
 
     Raises: CorruptData.
     """
-
-    def layout(part: FetchedRows) -> Hashable:
-        return layout_of(part.selection, columns) if part.selection else None
-
-    if columns.limit:
-        parts = [_leading(part, columns) for part in parts]
-    for shared, group in groupby(parts, layout):
-        alike = list(group)
+    if 0 < columns.limit < sum(part.selection.rows_max for part in parts):
+        parts = _leading(parts, columns)
+    for alike in _by_layout(parts, columns):
         selections = [part.selection for part in alike]
-        if shared is None:
-            for selection, fetched in alike:
-                yield Scanned.of(row_read(selection, columns).decode(fetched))
+        if not selections[0]:
+            for part in alike:
+                yield Scanned.of(row_read(part.selection, columns).decode(part.fetched))
         elif found := _searched(alike, columns):
             yield from found
         else:
-            names = column_names_of(selections, columns)
-            rows = decoded(alike, names)
-            yield from _by_part(rows.batch(columns), rows)
+            rows = decoded(alike, column_names_of(selections, columns))
+            batch = rows.batch(columns)
+            for span in pairwise(rows.edges.tolist()):
+                yield Scanned.of(batch.slice(*span))
 
 
-def _leading(part: FetchedRows, columns: Columns) -> FetchedRows:
-    """Return the rows that can be within `columns.limit`, by their timestamps."""
-    if part.selection.rows_max <= columns.limit:
-        return part
-    located = decoded([part], column_names_of([part.selection], TIMES_ONLY))
-    times = located.rows.of_numbers(located.timestamp_ns)
-    if len(times) <= columns.limit:
-        return part
+def _by_layout(
+    parts: Sequence[FetchedRows], columns: Columns
+) -> list[list[FetchedRows]]:
+    def layout(part: FetchedRows) -> Hashable:
+        return layout_of(part.selection, columns) if part.selection else None
+
+    return [[*group] for _, group in groupby(parts, layout)]
+
+
+def _leading(parts: Sequence[FetchedRows], columns: Columns) -> Sequence[FetchedRows]:
+    """Return the rows that can be within `columns.limit`, with their timestamps."""
+    located = [
+        decoded(alike, column_names_of([alike[0].selection], TIMES_ONLY))
+        for alike in _by_layout(parts, TIMES_ONLY)
+    ]
+    times = [each.rows.of_numbers(each.timestamp_ns) for each in located]
+    if len(every := joined_arrays(times)) <= columns.limit:
+        return parts
     at = -columns.limit if columns.newest_first else columns.limit - 1
-    edge_ns = np.partition(times, at)[at]
-    is_leading = times >= edge_ns if columns.newest_first else times <= edge_ns
-    [leading] = located.selections_of(is_leading.nonzero()[0])
-    return FetchedRows(leading, part.fetched)
-
-
-def _by_part(batch: EntryBatch, rows: Decoded) -> Iterator[Scanned]:
-    return (Scanned.of(batch.slice(*span)) for span in pairwise(rows.edges.tolist()))
+    edge_ns = np.partition(every, at)[at]
+    leading: list[tuple[PackSelection, Timestamps]] = []
+    for each, own in zip(located, times, strict=True):
+        rows = np.flatnonzero(
+            own >= edge_ns if columns.newest_first else own <= edge_ns
+        )
+        by_part = np.split(own.take(rows), rows.searchsorted(each.edges[1:-1]))
+        leading += zip(each.selections_of(rows), by_part, strict=True)
+    return [
+        FetchedRows(selection, part.fetched, timestamp_ns)
+        for part, (selection, timestamp_ns) in zip(parts, leading, strict=True)
+    ]
 
 
 def _needle_of(selections: Sequence[PackSelection], columns: Columns) -> Needle | None:
@@ -113,9 +123,11 @@ def _searched(parts: Sequence[FetchedRows], columns: Columns) -> list[Scanned] |
     needle = _needle_of(selections, columns)
     if needle is None and not (columns.line and _are_sparse(selections)):
         return None
-    is_in_time = all(each.is_in_time for each in selections)
-    times = [] if is_in_time else column_names_of(selections, TIMES_ONLY)
-    located = decoded(parts, times)
+    known = [part.timestamp_ns for part in parts if part.timestamp_ns is not None]
+    is_in_time = bool(known) or all(each.is_in_time for each in selections)
+    located = decoded(
+        parts, [] if is_in_time else column_names_of(selections, TIMES_ONLY)
+    )
     hits = searched_pages(
         *verified(parts, ["line"]),
         located.rows.numbers,
@@ -127,13 +139,20 @@ def _searched(parts: Sequence[FetchedRows], columns: Columns) -> list[Scanned] |
     if needle:
         needle.note_hits(len(rows), len(hits.line_bytes))
     batch = located.batch(TIMES_ONLY).take(rows)
+    times = joined_arrays(known).take(rows) if known else batch.timestamp_ns
+    lacks_times = is_in_time and not known
+    names_of = column_names_of if lacks_times else metadata_names_of
     wanted = replace(columns, line=False)
-    if len(rows) and (is_in_time or metadata_names_of(selections, wanted)):
-        pairs = zip(located.selections_of(rows), parts, strict=True)
-        matching = [FetchedRows(some, part.fetched) for some, part in pairs if some]
-        names = column_names_of([part.selection for part in matching], wanted)
-        batch = decoded(matching, names).batch(wanted)
-    batch = replace(batch, line=hits.lines, found=needle.found if needle else "")
+    if len(rows) and names_of(selections, wanted):
+        if len(rows) < edges[-1] or not is_in_time:
+            pairs = zip(located.selections_of(rows), parts, strict=True)
+            parts = [FetchedRows(some, part.fetched) for some, part in pairs if some]
+        names = names_of([part.selection for part in parts], wanted)
+        batch = decoded(parts, names).batch(wanted)
+        times = batch.timestamp_ns if lacks_times else times
+    batch = replace(
+        batch, timestamp_ns=times, line=hits.lines, found=needle.found if needle else ""
+    )
     line_bytes = np.diff(np.append(0, hits.line_bytes.cumsum())[edges]).tolist()
     spans = pairwise(rows.searchsorted(edges).tolist())
     return [

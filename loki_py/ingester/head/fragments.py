@@ -124,7 +124,7 @@ class HeadFragment(Fragment):
             return no_rows(self.streams, columns)
         batch = concat(self.section.take(rows, columns))
         local = self.wanted.local_of_ref.view(np.uint32).take(batch.stream)
-        batch = replace(batch, streams=self.streams, stream=local)
+        batch = batch.with_streams(self.streams, local)
         return BatchFragment(batch).read(columns, stats)
 
     def restrict(self, scope: Scope) -> Fragment | None:

@@ -126,9 +126,9 @@ class HeadRows:
         """Skip the `rows` that were appended first; yield the rest, duplicates too."""
         for section in self.sections:
             for batch in section.batches:
-                if rows < len(batch):
-                    yield batch.slice(rows, len(batch))
-                rows = max(rows - len(batch), 0)
+                if rows < (count := len(batch.stream)):
+                    yield batch.slice(rows, count)
+                rows = max(rows - count, 0)
 
 
 def _take_rows(

@@ -273,7 +273,7 @@ class Frame:
 
 
 NULL = pl.Series([None], dtype=pl.String)
-_EMPTY, _FALSE = pl.Series([""]), pl.Series([False])
+_EMPTY = pl.Series([""])
 
 
 def present_in(values: pl.Series) -> Mask:
@@ -285,7 +285,11 @@ def present_in(values: pl.Series) -> Mask:
 
 def true_in(results: pl.Series) -> Mask:
     """Return the results of a comparison, with False for null."""
-    return (_over(results, _FALSE) if results.null_count() else results).to_numpy()
+    if not results.null_count():
+        return results.to_numpy()
+    flags = results.to_arrow()
+    bits = np.unpackbits(np.frombuffer(flags.buffers()[1], np.uint8), bitorder="little")
+    return bits.view(np.bool_)[flags.offset :][: len(flags)] & ~null_mask_of(flags)
 
 
 def or_empty(values: pl.Series) -> pl.Series:

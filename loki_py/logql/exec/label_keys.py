@@ -24,7 +24,7 @@ import pyarrow.compute as pc
 from loki_py.base.kernels.sandbox import Output, run
 from loki_py.logql.ast import Grouping
 from loki_py.logql.stages.label_cells import Cells, Numbers
-from loki_py.model.batch import bytes_of, offsets_of
+from loki_py.model.batch import bytes_of, null_mask_of, offsets_of
 from loki_py.model.results import Indices, Labels
 
 Key: TypeAlias = bytes
@@ -151,9 +151,11 @@ class LabelPart(NamedTuple):
         name = np.arange(len(names), dtype=np.uint32).repeat(size)
         if not joined.null_count():
             return cls(names, row, name, joined)
-        present = joined.is_not_null()
-        at = present.to_numpy().nonzero()[0]
-        return cls(names, row.take(at), name.take(at), joined.filter(present))
+        present = ~null_mask_of(joined.to_arrow(compat_level=pl.CompatLevel.newest()))
+        at = present.nonzero()[0]
+        return cls(
+            names, row.take(at), name.take(at), joined.filter(pl.Series(present))
+        )
 
 
 def row_hashes(rows_count: int, parts: Iterable[LabelPart]) -> Hashes:

@@ -13,6 +13,7 @@ from loki_py.model.batch import EntryBatch, concat
 from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.rows import TaskRows, fetch_rows
 from loki_py.querier.plan.fetched_packs import decoded_together
+from loki_py.querier.plan.pack_fragments import RowGroups
 from loki_py.querier.plan.planner import LeafScan
 from loki_py.querier.plan.tasks import AccessPath, ScanTask
 from loki_py.scan.fragments import FragmentGroup
@@ -47,25 +48,36 @@ class Evaluation:
     """Evaluates the tasks of one leaf. May be used from any thread.
 
     Attributes:
-        joins_tasks: whether rows of several tasks can be evaluated as one batch.
         is_over: set when no more results are wanted.
     """
 
     def __init__(self, leaf: LeafScan, context: QueryContext) -> None:
         self._leaf, self._context = leaf, context
         self._shortcuts = leaf.evaluator.shortcuts
-        self.joins_tasks = self._shortcuts.of_parts is not None
         self.is_over = False
         by_line = leaf.evaluator.by_line
         self._batch_rows = BATCH_ROWS_FIRST_BY_LINE if by_line else BATCH_ROWS_FIRST
 
+    def joins(self, task: ScanTask) -> bool:
+        """Return whether a task gains from being evaluated together with others."""
+        if not self._leaf.stops_early:
+            return self._shortcuts.of_parts is not None
+        # Packs share their decoding and one limit, which must count no entry twice.
+        may_repeat = task.columns.limit and task.duplicates
+        return isinstance(task.fragment, RowGroups) and not may_repeat
+
     def run(self, group: Sequence[StartedTask]) -> None:
-        """Set the partial results of one task, or of several if `joins_tasks`."""
+        """Set the partial results of one task, or of several that it `joins`."""
         # Only neighbours are joined, and each pack may have a task of either kind.
         by_kind = sorted(group, key=lambda each: each.task.access is AccessPath.SHAPES)
         decoded = self._rows_of(by_kind)
         for _, alike in groupby(decoded, lambda pair: _layout_of(pair[1])):
-            self._map(*zip(*alike, strict=True))
+            tasks, batches = zip(*alike, strict=True)
+            if self._leaf.stops_early:
+                # The first task gets all results, of rows in the order of arrival.
+                tasks = tasks[:1]
+                batches = batches[::-1] if self._leaf.scan.newest_first else batches
+            self._map(tasks, batches)
         if not self.is_over:  # otherwise the results may be incomplete
             self.keep(group)
 

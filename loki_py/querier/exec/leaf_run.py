@@ -64,6 +64,9 @@ FIRST_GROUP_SHARE = 1 / 2
 """The size of the first task group relative to a full group. A smaller group starts
 sooner, and leaves work for a second runner."""
 
+LIMITED_GROUP_RATIO = 6
+"""A group of packs is this much larger if only its first rows by time are copied."""
+
 
 class Threads(NamedTuple):
     """A tenant's thread pools for object store requests, peer calls and computing.
@@ -85,7 +88,7 @@ class Threads(NamedTuple):
         """Return the threads that should plan a pack; None for the coordinator."""
         if pack.waits:
             return self.fetchers
-        is_inline = stops_early or pack.rows_max <= INLINE_ROWS_MAX
+        is_inline = stops_early or pack.is_local or pack.rows_max <= INLINE_ROWS_MAX
         return None if is_inline else self.runners
 
 
@@ -253,11 +256,25 @@ class LeafRun:
         rows = sum(each.task.fragment.rows_max for each in started)
         return matched + rows * (matched + 1) / (self._rows_scanned + 1) < limit
 
+    @property
+    def _is_next_spare(self) -> bool:
+        """Whether started tasks will probably reach the limit before the next one."""
+        started = [each.started for each in self._fetching]
+        if not started or self._falls_short(started):
+            return False
+        fragments = [each.task.fragment for each in started]
+        if self.leaf.scan.newest_first:
+            return -self._queue.bound < min(each.min_ns for each in fragments)
+        return self._queue.bound > max(each.max_ns for each in fragments)
+
     def _start_fetching(self) -> bool:
         """Start to fetch or plan the next queued item; return False if it must wait."""
         is_idle = not (self._fetching or self._evaluating)
         if not is_idle and self._is_enough(self._queue.bound):
             return False
+        is_spare = self.leaf.stops_early and self._is_next_spare
+        if is_spare and self._fetching[-1].fetch is None:
+            return False  # nothing waits, so reading ahead would gain no time
         if self._queue.is_at_pack:
             if not self.leaf.stops_early or self.tasks_count >= TRIAL_TASKS:
                 self._queue.open_ahead()
@@ -267,6 +284,9 @@ class LeafRun:
         task = self._queue.peek()
         if isinstance(task, UnsplitRows):
             return self._split_next(task, is_idle=is_idle)
+        return self._start_task(task, is_idle=is_idle, is_spare=is_spare)
+
+    def _start_task(self, task: ScanTask, *, is_idle: bool, is_spare: bool) -> bool:
         memory = self.context.memory
         started = StartedTask(task, _fetch_bytes_of(task))
         ahead_bytes = self._fetching_bytes + started.fetch_bytes
@@ -278,14 +298,13 @@ class LeafRun:
             return False
         self._queue.pop()
         fetch, share = None, _share_of(started)
-        delegate = self._division.delegate_of(
-            task, share, joins=self._evaluation.joins_tasks
-        )
+        joins = self._evaluation.joins(task) and not is_spare
+        delegate = self._division.delegate_of(task, share, joins=joins)
         if _is_of_peer(task):
             fetch = self._threads.callers.submit(self._fetch, started)
         elif task.partial is None and task.fragment.waits and not delegate:
             fetch = self._threads.fetchers.submit(self._fetch, started)
-        share = share if self._evaluation.joins_tasks else math.inf
+        share = share if joins else math.inf
         self._fetching.append(_Fetching(started, fetch, share, delegate))
         self._fetching_bytes = ahead_bytes
         return True
@@ -393,7 +412,9 @@ def _share_of(started: StartedTask) -> float:
         return math.inf
     line_bytes = task.fragment.line_bytes_max if task.access is AccessPath.LINES else 0
     size_share = (line_bytes + started.fetch_bytes) / GROUP_BYTES_MAX
-    return max(size_share, task.fragment.rows_max / GROUP_ROWS_MAX)
+    share = max(size_share, task.fragment.rows_max / GROUP_ROWS_MAX)
+    is_narrowed = 0 < task.columns.limit < GROUP_ROWS_MAX / LIMITED_GROUP_RATIO
+    return share / LIMITED_GROUP_RATIO if is_narrowed and task.ranges else share
 
 
 def _is_cheap(tasks: Sequence[ScanTask]) -> bool:

@@ -59,7 +59,7 @@ def decoded_together(
 def _decoding_key_of(decode: Callable[[], EntryBatch]) -> Hashable:
     if not isinstance(decode, FetchedPack):
         return None
-    return decode.columns, id(decode.columns.search)
+    return decode.columns, decode.columns.limit, id(decode.columns.search)
 
 
 def _batches_of(packs: Sequence[FetchedPack]) -> list[EntryBatch]:

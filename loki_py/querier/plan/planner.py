@@ -174,14 +174,14 @@ class Planner:
         if not (
             flushes and self._found.sidecars and self._gains_from_packs(flushes[0])
         ):
-            return self._local_tasks(recent, stats)
+            return self._coalesced(self._local_tasks(recent, stats))
         if self._leaf.early_stop is None:
             hot = [self._unopened_hot(some) for some in counted_together(flushes)]
         else:
             hot = self._hot_in_turn(
                 flushes, UNSIFTED_RATIO * self._leaf.early_stop.limit
             )
-        return [*self._local_tasks(others, stats), *hot]
+        return [*self._coalesced(self._local_tasks(others, stats)), *hot]
 
     def _gains_from_packs(self, flush: HotFlush) -> bool:
         step = self._shapes
@@ -234,7 +234,7 @@ class Planner:
             if step and sifts and (parts := step.divided(groups)):
                 groups = step.all_sifted(parts, stats)
             tasks += self._line_tasks(groups, stats)
-        return tasks
+        return self._coalesced(tasks)
 
     def _local_tasks(
         self, recent: Mapping[int, Fragment], stats: ReadStats
@@ -246,7 +246,10 @@ class Planner:
             if sample and (fragment := self._tombstones.live(sample, stats)):
                 for part in self._around_overlaps(fragment):
                     tasks += self._with_run_bytes(self._task_of(part, rank))
-        return coalesced(self._cached(tasks, stats), stops_early=self._leaf.stops_early)
+        return self._cached(tasks, stats)
+
+    def _coalesced(self, tasks: Sequence[ScanTask]) -> list[ScanTask]:
+        return coalesced(tasks, stops_early=self._leaf.stops_early)
 
     def unopened(self, packs: Sequence[PackFragment]) -> list[UnopenedPacks]:
         """Wrap sorted packs as task queue items; group them for rollups or shapes."""
@@ -296,11 +299,14 @@ class Planner:
         live_packs = (self._tombstones.live(pack, stats) for pack in packs)
         whole = [self._task_of(live) for live in live_packs if live is not None]
         tasks, left = rolled_up(whole, evaluator, stats)
+        if left and left[0].copy:
+            return [*tasks, *self._row_tasks(left, stats)]
         rest = (UnopenedPacks(g, partial(self._row_tasks, [g])) for g in left if g.rows)
         return [*tasks, *rest]
 
     def _row_tasks(self, packs: Sequence[RowGroups], stats: ReadStats) -> Planned:
         planned: list[ScanTask | UnsplitRows | UnopenedPacks] = []
+        unshaped: list[ScanTask] = []
         by_use: dict[bool, list[Shaped]] = {False: [], True: []}
         for groups in (self._pruned(each, stats) for each in packs):
             if self._leaf.stops_early:
@@ -309,7 +315,8 @@ class Planner:
             replaces_lines, parts = self._shaped(groups)
             by_use[replaces_lines] += parts
             if not parts:
-                planned += self._line_tasks(groups, stats)
+                unshaped += self._line_tasks(groups, stats)
+        planned += self._coalesced(unshaped)
         steps = [
             (some, partial(self._replaced if replaces_lines else self._sifted, some))
             for replaces_lines, parts in by_use.items()
@@ -359,7 +366,7 @@ class Planner:
     def _left_tasks(self, left: Left, stats: ReadStats) -> list[ScanTask]:
         assert self._shapes is not None
         packs = self._shapes.by_pack(left)
-        return [task for groups in packs for task in self._line_tasks(groups, stats)]
+        return self._coalesced([t for p in packs for t in self._line_tasks(p, stats)])
 
     def _line_tasks(self, groups: RowGroups, stats: ReadStats) -> list[ScanTask]:
         if not groups.rows:
@@ -502,6 +509,8 @@ class Planner:
         keys = [
             (key := self._fragment_key(task)) and cache.key_of(key) for task in tasks
         ]
+        if not any(keys):
+            return tasks
         keyed = [
             replace(t, cache_key=k) if k else t
             for t, k in zip(tasks, keys, strict=True)

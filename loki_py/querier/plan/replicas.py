@@ -37,6 +37,8 @@ def without_copies(
         compared_max: at most this many overlapping packs are compared, because that
             requires their footers.
     """
+    if len(packs) < 2:
+        return list(packs)
     overlaps = overlap_in_time(packs, [pack.family for pack in packs])
     some = list(compress(packs, overlaps))
     overlaps = overlap_in_time(some, [_writer_of(pack) for pack in some])

@@ -268,3 +268,27 @@ def test_filters_without_a_recorded_window_size_use_the_legacy_size():
         for text in (line[start:][:14] for line in lines[:20] for start in (0, 5, 9)):
             if query := BloomQuery.of(prefilter_with((text,)), selection.streams):
                 assert pack.run(bloom_read(selection, query))
+
+
+def test_short_id_skips_row_groups_if_the_needle_shows_its_start():
+    rng = random.Random(3)
+    ids = [[f"{rng.getrandbits(32):08x}" for _ in range(50)] for _ in range(20)]
+    groups = Groups(
+        [[f"req-{each} {rng.getrandbits(900):x}" for each in own] for own in ids]
+    )
+
+    found = np.array([groups.holding((f"-{own[7].upper()}",)) for own in ids])
+
+    assert found.diagonal().all()
+    assert found.sum() < 26
+
+
+@pytest.mark.parametrize(("digits", "keys_count"), [(8, 0), (32, 1), (50, 2), (99, 3)])
+def test_ids_get_only_the_keys_that_fit_their_share(digits, keys_count):
+    rng = random.Random(digits)
+    lines = [f"={rng.getrandbits(4 * digits):0{digits}x}" for _ in range(1_000)]
+
+    groups = Groups([lines])
+
+    assert groups.pack.footer.filters.id_keys.tolist() == [keys_count]
+    assert all(groups.holding((line[:9],)) == [True] for line in lines[:100])

@@ -158,7 +158,7 @@ def assert_read_as_if_alone(parts, columns, word=""):
 
     found = list(scanned(parts, searched))
 
-    for (selection, fetched), own in zip(parts, found, strict=True):
+    for (selection, fetched, _), own in zip(parts, found, strict=True):
         alone = row_read(selection, columns).decode(fetched)
         is_reduced = word and own.batch.found == word
         expected = [row for row in rows_of(alone) if not is_reduced or word in row[2]]
@@ -207,3 +207,27 @@ def test_packs_with_the_same_columns_are_decoded_as_one_table(pack):
     found = scanned(parts, Columns(metadata=frozenset()))
 
     assert len({each.batch.line.buffers()[2].address for each in found}) == 1
+
+
+@pytest.mark.parametrize("newest_first", [False, True])
+def test_limit_applies_to_all_packs_before_lines_are_copied(newest_first):
+    packs = [
+        opened(
+            written(
+                sorted_batch(
+                    [
+                        ({"a": "b"}, n, str(n), {"n": str(n)})
+                        for n in range(first, 9_000, 3)
+                    ]
+                )
+            )[0]
+        )
+        for first in range(3)
+    ]
+    parts = [FetchedRows(selection_of(pack), pack.source) for pack in packs]
+
+    found = [*scanned(parts, Columns(limit=5, newest_first=newest_first))]
+
+    rows = sorted(row[1:3] for each in found for row in rows_of(each.batch))
+    first = 8_995 if newest_first else 0
+    assert rows == [(n, str(n)) for n in range(first, first + 5)]

@@ -26,7 +26,7 @@ class Stores(ExitStack):
     def __init__(self):
         super().__init__()
         self.shaped, self.plain = MemoryStore(), MemoryStore()
-        self._queriers = [*map(self._querier, (self.shaped, self.plain))]
+        self.queriers = [*map(self._querier, (self.shaped, self.plain))]
 
     def _querier(self, store):
         clock = ManualClock(START + 3_600 * S)
@@ -48,12 +48,14 @@ class Stores(ExitStack):
         """Assert that both stores give the same result; return the cost with shapes."""
         request = RangeRequest(query, START, START + 60 * S, 30 * S, 100)
         request = replace(request, **options)
-        (found, read), (expected, _) = [await _run(q, request) for q in self._queriers]
+        (found, read), (expected, _) = [
+            await outcome_of(q, request) for q in self.queriers
+        ]
         assert found == expected, request
         return read
 
 
-async def _run(querier, request):
+async def outcome_of(querier, request):
     try:
         response = await querier.query_range("t", request)
     except QueryInvalid as error:

@@ -1,0 +1,129 @@
+"""Patterns are counted from shapes, or estimated from a sample of the lines."""
+
+import random
+from dataclasses import replace
+from functools import partial
+
+import pytest
+from fakes.odd_lines import lines_of
+from fakes.rigs.shaped_stores import START, S, Stores
+
+from loki_py.analysis import scans
+from loki_py.analysis.insights.patterns import top_patterns
+from loki_py.analysis.insights.service import InsightQuerier, SampleRequest
+from loki_py.analysis.patterns import counts, querier
+from loki_py.analysis.patterns.querier import PatternQuerier
+from loki_py.base.runtime.clock import ManualClock
+from loki_py.config.limits import Limits, StaticOverrides
+
+LINES = 6_000
+END = START + 600 * S
+EXACT = {"order <_> paid": 4_000, "cart <_> is empty": 1_999, "disk <_> is slow": 1}
+
+
+@pytest.fixture
+def stores():
+    with Stores() as both:
+        yield both
+
+
+def flush(stores, lines):
+    step_ns = (END - START) // len(lines)
+    rows = [
+        ({"service_name": "a"}, START + n * step_ns, line, {"detected_level": "info"})
+        for n, line in enumerate(lines)
+    ]
+    stores.flush(rows, row_group_bytes=1 << 11)
+
+
+def shop_lines():
+    lines = [f"order {n} paid" if n % 3 else f"cart {n} is empty" for n in range(LINES)]
+    lines[300] = "disk 1 is slow"
+    return lines
+
+
+async def patterns_of(stores, left_out=lambda _: None):
+    """Return the patterns with shapes, and those without."""
+    times = {"start_ns": START, "end_ns": END, "step_ns": 60 * S}
+    return [
+        (await PatternQuerier(each, left_out).select("t", (), **times)).patterns
+        for each in stores.queriers
+    ]
+
+
+def totals_of(patterns):
+    return {each.pattern: sum(n for _, n in each.samples) for each in patterns}
+
+
+@pytest.mark.parametrize("seed", range(6))
+async def test_shapes_give_the_same_patterns_as_their_lines(stores, seed):
+    rng = random.Random(seed)
+    flush(stores, rng.choices(lines_of(rng, 40), k=600))
+
+    shaped, plain = await patterns_of(stores)
+
+    assert shaped == plain != []
+
+
+@pytest.mark.parametrize("whole_bytes_max", [1 << 30, 0])
+async def test_shapes_stay_exact_where_lines_are_sampled(
+    stores, monkeypatch, whole_bytes_max
+):
+    monkeypatch.setattr(counts, "MASKED_LINES", 500)
+    monkeypatch.setattr(counts, "LINES_MIN", 100)
+    monkeypatch.setattr(scans, "WHOLE_BYTES_MAX", whole_bytes_max)
+    monkeypatch.setattr(scans, "SHARE_BYTES", 20_000)
+    flush(stores, shop_lines())
+
+    shaped, plain = await patterns_of(stores)
+
+    assert totals_of(shaped) == EXACT != totals_of(plain)
+    assert shaped[0].samples == [(START + n * 60 * S, 400) for n in range(10)]
+    assert dict(plain[0].samples) == pytest.approx(dict(shaped[0].samples), rel=0.35)
+    assert sum(totals_of(plain).values()) == pytest.approx(LINES, rel=0.03)
+
+
+async def test_rare_messages_are_sampled_and_what_has_no_room_is_counted(
+    stores, monkeypatch
+):
+    monkeypatch.setattr(counts, "MESSAGES_MAX", 300)
+    monkeypatch.setattr(counts, "ADDED_ROWS_MAX", 100)
+    monkeypatch.setattr(querier, "PATTERNS_MAX", 1)
+    rng = random.Random(0)
+    flush(
+        stores, ["".join(rng.choices("uvwxyz", k=9)) for _ in range(2_000)] + ["a"] * 99
+    )
+    left_out = []
+
+    _, found = await patterns_of(stores, left_out.append)
+
+    assert totals_of(found) == {"a": 99}
+    assert left_out[-1] == pytest.approx(2_000, rel=0.25)
+
+
+async def top_of(stores, stages=""):
+    queries = stores.queriers[0]
+    limits = StaticOverrides(Limits())
+    insights = InsightQuerier(queries, queries.executor, limits, ManualClock(END))
+    request = SampleRequest('{service_name="a"}' + stages, START, END, 100)
+    request = replace(request, counts_messages=True)
+    found = await insights.compute("t", partial(top_patterns, patterns_max=9), request)
+    return {each["pattern"]: each["lines"] for each in found.items}
+
+
+async def test_insights_have_exact_counts_even_beyond_their_sample(stores):
+    flush(stores, shop_lines())
+
+    assert await top_of(stores) == EXACT
+    assert await top_of(stores, '!= "paid"') == dict([*EXACT.items()][1:])
+    assert await top_of(stores, '|= "absent"') == {}
+    assert await top_of(stores, '| line_format "x"') == {"x": LINES}
+
+
+async def test_errors_divide_the_count_of_their_message(stores):
+    flush(stores, ['msg="failed" err="no route"', 'msg="failed" err="timeout"'] * 3_000)
+
+    found = await top_of(stores)
+
+    assert found.keys() == {"failed: no route", "failed: timeout"}
+    assert sum(found.values()) == pytest.approx(LINES, abs=1)
