@@ -43,6 +43,8 @@ class StreamRuns:
 
     @classmethod
     def joined(cls, parts: "Sequence[StreamRuns]") -> "StreamRuns":
+        if len(parts) == 1:
+            return parts[0]
         return cls(
             np.concatenate([part.stream for part in parts]),
             np.concatenate([part.min_ns for part in parts]),

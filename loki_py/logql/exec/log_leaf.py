@@ -234,6 +234,7 @@ class LogEvaluator:
             categories = categories_of((), none) if self._categorize else None
             return Streams([], np.zeros(1, np.int64), none, _NO_ROWS.line, categories)
         table = StreamTable(batch.streams)
+        table.names()  # the result needs them, and no absent label is then looked up
         frames = []
         budget = OutputBudget(len(batch))
         labels_bytes = 0

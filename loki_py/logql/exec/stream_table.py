@@ -33,9 +33,9 @@ class StreamTable:
         The value is null for a stream that lacks the label.
         """
         if name not in self._columns:
-            codes, values = self._listed.coded(name)
             column = None
-            if (codes != MISSING).any():  # values may be unused
+            if self.has(name) is not None:
+                codes, values = self._listed.coded(name)
                 at = pl.Series(pa.array(codes, mask=codes == MISSING))
                 column = pl.Series(name, values, pl.String)[at]
             self._columns[name] = column
@@ -43,6 +43,8 @@ class StreamTable:
 
     def has(self, name: str) -> Mask | None:
         """Return a mask of the streams that have the label; None if there are none."""
+        if self._names is not None and name not in self._names:
+            return None
         found: Mask = self._listed.coded(name).codes != MISSING
         return found if found.any() else None
 

@@ -5,9 +5,10 @@ steps for packs decide the rows, without any request to the object store. What r
 to be read is mapped back to the block files, which need no decompression.
 """
 
+from bisect import bisect_left
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from itertools import pairwise
+from itertools import accumulate, pairwise
 from typing import Protocol, TypeAlias
 
 import numpy as np
@@ -21,7 +22,7 @@ from loki_py.querier.plan.pack_fragments import PackFragment, PackReader, PackSc
 from loki_py.scan.fragments import Fragment, FragmentGroup
 from loki_py.scan.hot_fragments import HotFragment
 from loki_py.scan.spec import Columns, ReadStats
-from loki_py.shapes.masked import in_ranges, starts_of
+from loki_py.shapes.masked import in_ranges
 
 ROWS_MIN = 4_096
 LINE_BYTES_MIN = 2 << 20
@@ -55,8 +56,8 @@ class HotFlush:
     def split(self, rows_count: int) -> "tuple[HotFlush, HotFlush]":
         """Return the fragments that have the first rows, and the others."""
         items = [*self.fragments.items()]
-        starts = starts_of([each.rows_expected for _, each in items])
-        count = starts.searchsorted(rows_count)
+        starts = [*accumulate((each.rows_expected for _, each in items), initial=0)]
+        count = bisect_left(starts, rows_count)
         return HotFlush(dict(items[:count])), HotFlush(dict(items[count:]))
 
     def packs(self, sidecars: Sidecars) -> list[PackFragment] | None:

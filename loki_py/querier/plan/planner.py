@@ -195,15 +195,19 @@ class Planner:
     def _hot_in_turn(
         self, flushes: Sequence[HotFlush], unsifted_rows: int
     ) -> list[UnopenedPacks]:
-        """Plan each flush only when the scan reaches it, and its first rows apart."""
+        """Plan flushes when the scan reaches them: the first rows, then ever more."""
         planned = []
+        later = []
         for flush in flushes:
             first, rest = flush.split(unsifted_rows)
             unsifted_rows -= first.rows_max
             if first.fragments:
                 planned.append(self._unopened_hot([first], sifts=False))
             if rest.fragments:
-                planned.append(self._unopened_hot([rest]))
+                later.append(rest)
+        for power in range(len(later).bit_length()):
+            some = later[2**power - 1 :][: 2**power]
+            planned += map(self._unopened_hot, counted_together(some))
         return planned
 
     def _unopened_hot(
@@ -229,10 +233,14 @@ class Planner:
         step = self._shapes
         if step and not step.query.is_ordered:
             return [*tasks, *self._pack_tasks(packs, stats)]
+        shaped = []
         for pack in packs:
             groups = self._pruned(pack.row_groups(stats), stats)
             if step and sifts and (parts := step.divided(groups)):
-                groups = step.all_sifted(parts, stats)
+                shaped += parts
+            else:
+                tasks += self._line_tasks(groups, stats)
+        for groups in step.all_sifted(shaped, stats) if step else ():
             tasks += self._line_tasks(groups, stats)
         return self._coalesced(tasks)
 

@@ -159,7 +159,7 @@ class Portions:
         shaped_bytes = sum(part.groups.line_bytes_max for part in parts)
         if shaped_bytes <= SIFTED_BYTES_MIN:
             return groups
-        return step.all_sifted(parts, stats)
+        return step.all_sifted(parts, stats)[0]
 
     @cached_property
     def _rates(self) -> tuple[Rows, Rows, npt.NDArray[np.float64], dict[str, int]]:

@@ -147,14 +147,13 @@ class ShapeStep:
             stats.rows_sifted += part.groups.rows_max - left[part].rows_max
         return left
 
-    def all_sifted(self, parts: Sequence[Shaped], stats: ReadStats) -> RowGroups:
-        """Return what may pass of a pack that was `divided`."""
+    def all_sifted(self, parts: Sequence[Shaped], stats: ReadStats) -> list[RowGroups]:
+        """Return what may pass of each pack that was `divided`."""
         left: Left = {}
         for some in decided_together(parts):
             checkpoint()
             left |= self.sifted(some, stats)
-        [groups] = self.by_pack(left)
-        return groups
+        return [*self.by_pack(left)]
 
     def replaced(
         self, parts: Sequence[Shaped], stats: ReadStats
