@@ -6,11 +6,11 @@ query.
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from loki_py.querier.context import QueryContext
 from loki_py.querier.plan.planner import LeafScan
-from loki_py.querier.plan.sampling import Sampling
+from loki_py.querier.plan.sampling import INTERVALS, Extent, Sampling
 from loki_py.querier.service import LeafOutcome, Querier
 from loki_py.scan.evaluators import Evaluator
 from loki_py.scan.spec import Scan
@@ -21,9 +21,6 @@ WHOLE_BYTES_MAX = 512 << 20
 SHARE_BYTES = 192 << 20
 """Of a larger one, a share of about this size is scanned. Packs are read beyond that,
 so that small services have rows throughout; see `querier/plan/sampling.py`."""
-
-INTERVALS = 20
-"""A share has rows in each of this many equal parts of the range."""
 
 ROW_BYTES = 256
 """The assumed size of a line in an ingester that has not said how large its lines
@@ -48,21 +45,6 @@ class Collector(Evaluator[Any], Protocol):
 C = TypeVar("C", bound=Collector)
 
 
-class Extent(NamedTuple):
-    """The index's estimate of what a scan selects; all of it is in [start, end)."""
-
-    rows: int
-    line_bytes: int
-    start_ns: int
-    end_ns: int
-
-    @property
-    def share(self) -> float:
-        """The share of the lines that is worth reading."""
-        is_large = self.line_bytes > WHOLE_BYTES_MAX
-        return SHARE_BYTES / self.line_bytes if is_large else 1.0
-
-
 @dataclass(frozen=True, slots=True)
 class Scans:
     """The scans of one request. Methods raise RequestRejected or Unavailable.
@@ -80,11 +62,13 @@ class Scans:
         recent = [f for each in found.tenants for f in each.recent]
         every = [*recent, *(f for each in found.tenants for f in each.packs)]
         recent_bytes = sum(f.line_bytes_max or f.rows_max * ROW_BYTES for f in recent)
+        line_bytes = found.line_bytes + recent_bytes
         return Extent(
             sum(each.rows_max for each in every),
-            found.line_bytes + recent_bytes,
+            line_bytes,
             min((each.min_ns for each in every), default=scan.start_ns),
             max((each.max_ns + 1 for each in every), default=scan.end_ns),
+            SHARE_BYTES / line_bytes if line_bytes > WHOLE_BYTES_MAX else 1.0,
         )
 
     async def read(

@@ -1,8 +1,10 @@
 """The pattern files of earlier releases do not outlive their lines."""
 
 import pytest
+from fakes.format_pages import hex_example
 from fakes.memory_store import MemoryStore
 
+from loki_py.backup.checks import damage_of
 from loki_py.base.encoding.ulid import ulid_of
 from loki_py.base.time_units import DAY_NS
 from loki_py.compaction.pattern_files import PatternScrubber
@@ -40,3 +42,15 @@ def test_files_of_a_day_go_after_those_of_the_same_write(tombstones, before_ns, 
 
     assert planned == [(key, reason) for key in removed]
     assert [*store.list("")] == others
+
+
+def test_backup_checks_the_checksum_that_the_docs_show(tmp_path):
+    place = f"chunks/{key_of(0, written=0)}"
+    path = tmp_path / place
+    path.parent.mkdir(parents=True)
+    data = b"PAR1" + hex_example("patterns.md", "patterns-check") + b"\0\0\0\0PAR1"
+
+    path.write_bytes(data)
+    assert damage_of(tmp_path, place, None) == ""
+    path.write_bytes(data.replace(b"\x2e", b"\x2f"))
+    assert "checksum" in damage_of(tmp_path, place, None)

@@ -7,11 +7,13 @@ from unittest import mock
 
 import pytest
 from fakes.entry_batches import batch_of
+from fakes.format_pages import hex_example
 from fakes.ingester_rig import IngesterRig
 from fakes.ingesters import group_of
 from fakes.rigs.shaped_stores import S, outcome_of
 
 from loki_py.chunks.pack import shape_writer
+from loki_py.chunks.pack.sidecar import FILE_SHIFT, Segments, encode_sidecar_head
 from loki_py.errors import Unavailable
 from loki_py.ingester.blocks import sidecars
 from loki_py.ingester.flush import flusher
@@ -179,3 +181,11 @@ async def test_damaged_or_missing_sidecar_changes_no_result(rig, is_open):
                 await hot.compare(query % ALL, afresh=True)
 
         assert await hot.rows_summed() == 0
+
+
+def test_example_in_the_docs_is_what_the_writer_produces():
+    segments = Segments([3 + (1 << FILE_SHIFT)], [5], [2])
+
+    head = encode_sidecar_head(segments, start=16, object_bytes=64, footer_bytes=32)
+
+    assert head == hex_example("sidecar.md", "sidecar-head")

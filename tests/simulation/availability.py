@@ -157,7 +157,7 @@ def claim_in_outage(world, rng, *, down):
     end_steps(world)
 
 
-@step(0.7, share=0.8, fits=with_bucket, is_exclusive=True, node=NODES, tenant=TENANTS)
+@step(1.5, share=0.9, fits=with_bucket, is_exclusive=True, node=NODES, tenant=TENANTS)
 def read_hot_tier(world, rng, *, node, tenant):
     """Flush new lines, and query them while the bucket is down.
 
@@ -173,7 +173,9 @@ def read_hot_tier(world, rng, *, node, tenant):
     chosen = random_filter(rng, [*model.sent.values()][-1])
     span = start_ns, start_ns + 5 * MINUTE_NS
     counts = partial(MetricQuery, by=["detected_level"], step_ns=MINUTE_NS)
-    check_query(world, world.serving(node, "querier"), model, SeriesQuery(*span))
+    check_query(
+        world, world.serving(node, "querier"), model, all_of(world, series=True)
+    )
     world.in_background(
         partial(faults.bucket_trouble, world, rng, state="down", seconds=5)
     )

@@ -17,9 +17,9 @@ import polars as pl
 from loki_py.analysis.insights.features import Features
 from loki_py.analysis.insights.patterns import intervals_of
 from loki_py.analysis.insights.sample import Sample
-from loki_py.analysis.scans import INTERVALS
 from loki_py.logql.exec.frame import Mask, Rows, true_in
 from loki_py.model.results import Floats
+from loki_py.querier.plan.sampling import INTERVALS
 
 MERGED_SLICES = (1, 2, 4)
 """Variance is also measured over merged slices, because a burst can span several."""

@@ -11,9 +11,9 @@ from loki_py.analysis.insights.sample import Sample, example_of, services_of
 from loki_py.analysis.patterns.counts import NO_COUNTS
 from loki_py.analysis.patterns.messages import masked, messages_of
 from loki_py.analysis.patterns.templates import grouped
-from loki_py.analysis.scans import INTERVALS
 from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.logql.exec.frame import Rows
+from loki_py.querier.plan.sampling import INTERVALS
 
 
 def top_patterns(sample: Sample, *, patterns_max: int) -> list[dict[str, Any]]:

@@ -68,7 +68,7 @@ class Sample:
             `number` (null for text; in seconds or bytes if the value has a unit) and
             `weight`.
         shares: the fraction of entries that was read for other lines and for errors.
-        counts: of all lines, in `scans.INTERVALS` steps; None if they were not counted.
+        counts: of all lines, in INTERVALS steps; None if they were not counted.
     """
 
     start_ns: int

@@ -11,8 +11,9 @@ import polars as pl
 from loki_py.analysis.insights.reservoir import Reservoir
 from loki_py.analysis.insights.sample import Sample, sample_of
 from loki_py.analysis.insights.traces import TraceLine, id_fields, merged, trace_queries
-from loki_py.analysis.patterns.counts import Counts, Steps, counted, is_countable
-from loki_py.analysis.scans import INTERVALS, Scans
+from loki_py.analysis.patterns.counts import Counts, Steps, is_countable
+from loki_py.analysis.patterns.querier import counted
+from loki_py.analysis.scans import Scans
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.time_units import NS_PER_S
 from loki_py.config.limits import Overrides
@@ -25,6 +26,7 @@ from loki_py.model.results import Streams
 from loki_py.querier import limits as rules
 from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.executor import QueryExecutor
+from loki_py.querier.plan.sampling import INTERVALS
 from loki_py.querier.requests import RangeRequest
 from loki_py.querier.service import LeafOutcome, Querier
 from loki_py.scan.spec import Scan

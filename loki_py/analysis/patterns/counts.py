@@ -4,7 +4,7 @@ Rows that have a shape are all counted, without their lines. Of the others, a sa
 masked. Pure.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import NamedTuple
@@ -14,7 +14,6 @@ import polars as pl
 import pyarrow as pa
 
 from loki_py.analysis.patterns.messages import framed_messages_of, unframed
-from loki_py.analysis.scans import INTERVALS, Extent, Scans
 from loki_py.chunks.pack.rollups import dense_ids
 from loki_py.chunks.pack.schema import SERVICE
 from loki_py.logql import ast
@@ -29,6 +28,7 @@ from loki_py.model.batch import EntryBatch, Rows, StreamIndex
 from loki_py.model.labels import LabelSet
 from loki_py.model.levels import DETECTED_LEVEL
 from loki_py.model.results import Floats
+from loki_py.querier.plan.sampling import INTERVALS, Extent
 from loki_py.scan.evaluators import Shortcuts
 from loki_py.scan.shape_query import Decided
 from loki_py.scan.spec import Scan
@@ -40,9 +40,6 @@ SHAPED_BYTES_MAX = 16 << 30
 
 MASKED_LINES = 50_000
 """About this many lines without shapes are masked."""
-
-LINES_MIN = 5_000
-"""A share with fewer matching lines is too small."""
 
 STRATUM_LINES_MIN = 64
 """Of each service and level in a batch, about this many lines are masked at least."""
@@ -97,10 +94,10 @@ def is_countable(query: ast.LogQuery) -> bool:
     return not pipeline.columns.line or shapes.whole is not None
 
 
-async def counted(
-    scans: Scans, query: ast.LogQuery, extent: Extent, steps: Steps
-) -> Counts:
-    """Count the lines of a countable query. Raises: RequestRejected, Unavailable."""
+def counting(
+    query: ast.LogQuery, extent: Extent, steps: Steps
+) -> tuple[Scan, "Callable[[float], MessageCounter]"]:
+    """Return the scan of a countable query, and what makes a counter for a share."""
     pipeline = filtering(query.stages)
     names = union(pipeline.columns.metadata, frozenset({DETECTED_LEVEL}))
     compiled = CompiledShapes(query.stages, pipeline.hints, pipeline)
@@ -113,8 +110,7 @@ async def counted(
         prefilter=prefilter_of(query.stages),
         shapes=shapes if extent.line_bytes <= SHAPED_BYTES_MAX else None,
     )
-    new = partial(_Counter, pipeline, extent, steps)
-    return (await scans.read(scan, new, extent.share, rows_min=LINES_MIN)).counts
+    return scan, partial(MessageCounter, pipeline, extent, steps)
 
 
 @dataclass(frozen=True)
@@ -161,8 +157,8 @@ def _joined(parts: Sequence[_Partial]) -> Counts:
     return Counts(messages, lines.with_columns(ids))
 
 
-class _Counter:
-    """A `Collector`; `counts` is complete after `collected`."""
+class MessageCounter:
+    """A `scans.Collector`; `counts` is complete after `collected`."""
 
     def __init__(
         self, pipeline: Pipeline, extent: Extent, steps: Steps, share: float
@@ -250,7 +246,7 @@ class _Counter:
         """Return each row's step. A share's rows are spread over their intervals."""
         times = batch.timestamp_ns
         if self._share < 1 and batch.fields is None:
-            _, _, start_ns, end_ns = self._extent
+            _, _, start_ns, end_ns, _ = self._extent
             width_ns = -((start_ns - end_ns) // INTERVALS)
             offsets = (_spread(len(batch)) * width_ns).astype(np.int64)
             times = times - (times - start_ns) % width_ns + offsets

@@ -6,13 +6,14 @@ from functools import partial
 
 import polars as pl
 
-from loki_py.analysis.patterns.counts import Counts, Steps, counted
+from loki_py.analysis.patterns.counts import Counts, Steps, counting
 from loki_py.analysis.patterns.messages import line_pattern_of
 from loki_py.analysis.patterns.templates import grouped
 from loki_py.analysis.scans import Scans
 from loki_py.base.time_units import NS_PER_S
 from loki_py.logql import ast
 from loki_py.model.matchers import Matcher
+from loki_py.querier.plan.sampling import Extent
 from loki_py.querier.service import Querier
 from loki_py.scan.spec import TIMES_ONLY, Scan
 
@@ -20,6 +21,9 @@ STEP_NS_MIN = 10 * NS_PER_S
 
 PATTERNS_MAX = 5_000
 """Maximum patterns in a result; those with the fewest lines are left out."""
+
+LINES_MIN = 5_000
+"""A share with fewer matching lines is too small."""
 
 _KEY = ("pattern", "level")
 
@@ -106,3 +110,11 @@ class PatternQuerier:
             Pattern(text, level, [*zip(*curve, strict=True)])
             for text, level, *curve in shown.iter_rows()
         ]
+
+
+async def counted(
+    scans: Scans, query: ast.LogQuery, extent: Extent, steps: Steps
+) -> Counts:
+    """Count the lines of a countable query. Raises: RequestRejected, Unavailable."""
+    scan, new = counting(query, extent, steps)
+    return (await scans.read(scan, new, extent.share, rows_min=LINES_MIN)).counts

@@ -14,7 +14,7 @@ Rows that may have duplicates are always chosen by time, so that all copies agre
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -28,6 +28,9 @@ from loki_py.model.stream_list import StreamList
 from loki_py.scan.fragments import Fragment
 from loki_py.scan.scopes import Scope, Spans
 
+INTERVALS = 20
+"""Analyses divide their range into this many equal parts."""
+
 HOURS_MIN = 3
 """From this many hours per interval on, only some of them are considered in packs."""
 
@@ -36,6 +39,20 @@ OVERSAMPLING_MAX = 16
 are."""
 
 _GOLDEN_RATIO = 0.618034
+
+
+class Extent(NamedTuple):
+    """The index's estimate of what a scan selects; all of it is in [start, end).
+
+    Attributes:
+        share: how much of it is worth reading for a sample.
+    """
+
+    rows: int
+    line_bytes: int
+    start_ns: int
+    end_ns: int
+    share: float
 
 
 @dataclass(frozen=True)

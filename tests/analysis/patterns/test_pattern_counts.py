@@ -70,7 +70,7 @@ async def test_shapes_stay_exact_where_lines_are_sampled(
     stores, monkeypatch, whole_bytes_max
 ):
     monkeypatch.setattr(counts, "MASKED_LINES", 500)
-    monkeypatch.setattr(counts, "LINES_MIN", 100)
+    monkeypatch.setattr(querier, "LINES_MIN", 100)
     monkeypatch.setattr(scans, "WHOLE_BYTES_MAX", whole_bytes_max)
     monkeypatch.setattr(scans, "SHARE_BYTES", 20_000)
     flush(stores, shop_lines())
