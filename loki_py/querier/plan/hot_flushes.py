@@ -6,7 +6,7 @@ to be read is mapped back to the block files, which need no decompression.
 """
 
 from bisect import bisect_left
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import accumulate, pairwise
 from typing import Protocol, TypeAlias
@@ -33,7 +33,7 @@ Ranked: TypeAlias = dict[int, Fragment]
 
 
 class Sidecars(PackReader, Protocol):
-    def open(self, tenant: str, path: str) -> tuple[PackRef, Sidecar] | None:
+    def sidecar_at(self, tenant: str, path: str) -> tuple[PackRef, Sidecar] | None:
         """Return a sidecar, and its ref for other methods; None if it is unreadable."""
         ...
 
@@ -67,7 +67,7 @@ class HotFlush:
         runs = _Runs(self.fragments)
         packs = []
         for path in first.flushed.sidecars:
-            if (opened := sidecars.open(first.flushed.tenant, path)) is None:
+            if (opened := sidecars.sidecar_at(first.flushed.tenant, path)) is None:
                 return None
             ref, sidecar = opened
             if len(segments := runs.segments_in(sidecar)):
@@ -91,6 +91,22 @@ def hot_flushes_of(recent: Ranked) -> tuple[list[HotFlush], Ranked]:
     ]
     taken = {rank for flush in flushes for rank in flush.fragments}
     return flushes, {rank: each for rank, each in recent.items() if rank not in taken}
+
+
+def in_turns(
+    flushes: Sequence[HotFlush], rows_count: int
+) -> tuple[list[HotFlush], list[list[HotFlush]]]:
+    """Return the parts with the first rows, and the rest in groups that double."""
+    leading = []
+    later = []
+    for flush in flushes:
+        first, rest = flush.split(rows_count)
+        rows_count -= first.rows_max
+        leading += [first] if first.fragments else []
+        later += [rest] if rest.fragments else []
+    later.sort(key=lambda each: min(each.fragments))
+    sizes = (2**power for power in range(len(later).bit_length()))
+    return leading, [later[size - 1 :][:size] for size in sizes]
 
 
 class _Runs:

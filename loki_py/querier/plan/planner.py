@@ -30,7 +30,7 @@ from loki_py.logql.stages.search import with_search
 from loki_py.model.label_policy import Restrictions
 from loki_py.model.tombstones import FOR_EVER
 from loki_py.querier.plan.coalesce import coalesced
-from loki_py.querier.plan.hot_flushes import HotFlush, hot_flushes_of
+from loki_py.querier.plan.hot_flushes import HotFlush, hot_flushes_of, in_turns
 from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups
 from loki_py.querier.plan.portions import Portions
 from loki_py.querier.plan.replicas import without_copies
@@ -175,12 +175,13 @@ class Planner:
             flushes and self._found.sidecars and self._gains_from_packs(flushes[0])
         ):
             return self._coalesced(self._local_tasks(recent, stats))
-        if self._leaf.early_stop is None:
-            hot = [self._unopened_hot(some) for some in counted_together(flushes)]
-        else:
-            hot = self._hot_in_turn(
-                flushes, UNSIFTED_RATIO * self._leaf.early_stop.limit
-            )
+        hot = []
+        turns = [flushes]
+        if stop := self._leaf.early_stop:
+            leading, turns = in_turns(flushes, UNSIFTED_RATIO * stop.limit)
+            hot += [self._unopened_hot([each], sifts=False) for each in leading]
+        for turn in turns:
+            hot += map(self._unopened_hot, counted_together(turn))
         return [*self._coalesced(self._local_tasks(others, stats)), *hot]
 
     def _gains_from_packs(self, flush: HotFlush) -> bool:
@@ -191,24 +192,6 @@ class Planner:
             or (step and step.is_useful)
             or self._bloom_query_of(flush.first)
         )
-
-    def _hot_in_turn(
-        self, flushes: Sequence[HotFlush], unsifted_rows: int
-    ) -> list[UnopenedPacks]:
-        """Plan flushes when the scan reaches them: the first rows, then ever more."""
-        planned = []
-        later = []
-        for flush in flushes:
-            first, rest = flush.split(unsifted_rows)
-            unsifted_rows -= first.rows_max
-            if first.fragments:
-                planned.append(self._unopened_hot([first], sifts=False))
-            if rest.fragments:
-                later.append(rest)
-        for power in range(len(later).bit_length()):
-            some = later[2**power - 1 :][: 2**power]
-            planned += map(self._unopened_hot, counted_together(some))
-        return planned
 
     def _unopened_hot(
         self, flushes: Sequence[HotFlush], *, sifts: bool = True

@@ -217,8 +217,8 @@ class SidecarReader(CachingReader):
         super().__init__(caches)
         self._in_use = dict[str, Pack]()
 
-    def open(self, tenant: str, path: str) -> tuple[PackRef, Sidecar] | None:
-        ref = PackRef(f"{tenant}/hot/{os.path.basename(path)}", 0, 0, "")  # noqa: PTH119
+    def sidecar_at(self, tenant: str, path: str) -> tuple[PackRef, Sidecar] | None:
+        ref = PackRef(f"{tenant}/hot/{path.rpartition(os.sep)[2]}", 0, 0, "")
         sidecar = self.caches.packs.get(ref.key)
         if not isinstance(sidecar, Sidecar):
             try:
