@@ -235,7 +235,7 @@ class MessageCounter:
         lines = pl.concat([self.counts.lines, added.lines])
         lines = lines.group_by(*_KEY).agg(pl.sum("weight"))
         if len(messages) > MESSAGES_MAX:
-            lines = _of_fewer_messages(lines, seed=self.rows_matched)
+            lines = _of_fewer_messages(Counts(messages, lines), seed=self.rows_matched)
             messages = messages.join(lines, "id", "semi")
         self.counts = Counts(messages, lines)
         self._added.clear()
@@ -278,12 +278,22 @@ def _thinned(stratum: Rows, cell: Rows, rate: float) -> tuple[Rows, Floats]:
     return rows, (np.bincount(cell) / np.bincount(chosen)).take(chosen)
 
 
-def _of_fewer_messages(lines: pl.DataFrame, *, seed: int) -> pl.DataFrame:
-    """Keep MESSAGES_MAX messages by priority sampling; frequent ones stay exact."""
-    weight = pl.col("weight")
-    totals = lines.group_by("id").agg(weight.sum())
-    totals = totals.with_columns(priority=weight * 2.0**64 / pl.col("id").hash(seed))
-    ranked = totals.sort("priority", descending=True)
-    factor = (ranked["priority"][MESSAGES_MAX] / weight).clip(1)
-    chosen = ranked.head(MESSAGES_MAX).select("id", factor=factor)
-    return lines.join(chosen, "id").select(*_KEY, weight * pl.col("factor"))
+def _of_fewer_messages(counts: Counts, *, seed: int) -> pl.DataFrame:
+    """Return the lines with MESSAGES_MAX messages; the most frequent half stay exact.
+
+    Of the others, the first of each kind and a weighted sample stay. The rest give
+    their lines to a neighbour in sorted order, so no sum of a step changes.
+    """
+    half = MESSAGES_MAX // 2
+    masked = pl.col("masked").str
+    kind = pl.struct("frame", words=masked.count_matches(" "), first=masked.head(1))
+    chance = pl.col("weight") / pl.col("id").hash(seed)
+    priority = pl.when(kind.is_first_distinct()).then(np.inf).otherwise(chance)
+    stays = priority.rank("ordinal", descending=True) <= half
+    totals = counts.lines.group_by("id").agg(pl.sum("weight"))
+    rare = totals.sort("weight", "id").head(-half).join(counts.unframed, "id")
+    heir = pl.when(stays).then("id").forward_fill().backward_fill()
+    heirs = rare.sort(kind, "masked").select("id", heir=heir)
+    lines = counts.lines.join(heirs, "id", "left")
+    lines = lines.with_columns(id=pl.coalesce("heir", "id"))
+    return lines.group_by(*_KEY).agg(pl.sum("weight"))

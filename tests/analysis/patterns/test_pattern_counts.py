@@ -98,7 +98,22 @@ async def test_rare_messages_are_sampled_and_what_has_no_room_is_counted(
     _, found = await patterns_of(stores, left_out.append)
 
     assert totals_of(found) == {"a": 99}
-    assert left_out[-1] == pytest.approx(2_000, rel=0.25)
+    assert left_out[-1] == 2_000
+
+
+async def test_too_many_messages_change_no_step_and_hide_no_other_kind(
+    stores, monkeypatch
+):
+    rng = random.Random(0)
+    names = ("".join(rng.choices("uvwxyz", k=9)) for _ in range(2_000))
+    flush(stores, ["disk on fire", *(f"user {name} logged in" for name in names)])
+    _, exact = await patterns_of(stores)
+    monkeypatch.setattr(counts, "MESSAGES_MAX", 300)
+
+    _, found = await patterns_of(stores)
+
+    assert totals_of(found) == {"user <_> logged in": 2_000, "disk on fire": 1}
+    assert found == exact
 
 
 async def top_of(stores, stages=""):
