@@ -8,6 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Protocol, TypeVar
 
+from loki_py.errors import DataUnreadable
 from loki_py.querier.context import QueryContext
 from loki_py.querier.plan.planner import LeafScan
 from loki_py.querier.plan.sampling import INTERVALS, Extent, Sampling
@@ -58,7 +59,11 @@ class Scans:
     warnings: dict[str, None] = field(default_factory=dict)
 
     async def extent_of(self, scan: Scan) -> Extent:
+        """Return what a scan would read. Data that is missed here may stay unread."""
         found = await self.querier.select(self.tenant, scan)
+        if found.missing:
+            raise DataUnreadable("; ".join(found.missing))
+        self.warnings.update(dict.fromkeys(found.gone))
         recent = [f for each in found.tenants for f in each.recent]
         every = [*recent, *(f for each in found.tenants for f in each.packs)]
         recent_bytes = sum(f.line_bytes_max or f.rows_max * ROW_BYTES for f in recent)

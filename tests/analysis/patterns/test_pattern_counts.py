@@ -3,6 +3,7 @@
 import random
 from dataclasses import replace
 from functools import partial
+from unittest.mock import AsyncMock
 
 import pytest
 from fakes.odd_lines import lines_of
@@ -15,6 +16,8 @@ from loki_py.analysis.patterns import counts, querier
 from loki_py.analysis.patterns.querier import PatternQuerier
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.config.limits import Limits, StaticOverrides
+from loki_py.errors import DataUnreadable
+from loki_py.querier.sources.catalog import Selected
 
 LINES = 6_000
 END = START + 600 * S
@@ -114,6 +117,19 @@ async def test_too_many_messages_change_no_step_and_hide_no_other_kind(
 
     assert totals_of(found) == {"user <_> logged in": 2_000, "disk on fire": 1}
     assert found == exact
+
+
+async def test_what_only_the_first_selection_misses_is_reported(stores, monkeypatch):
+    flush(stores, shop_lines())
+    queries = stores.queriers[0]
+    times = {"start_ns": START, "end_ns": END, "step_ns": S}
+    select = partial(PatternQuerier(queries, lambda _: None).select, "t", (), **times)
+    first = [Selected((), 0, 0, 0, **{how: ("a disk",)}) for how in ("gone", "missing")]
+    monkeypatch.setattr(queries, "select", AsyncMock(side_effect=first))
+
+    assert (await select()).missing == ("a disk",)
+    with pytest.raises(DataUnreadable, match="a disk"):
+        await select()
 
 
 async def top_of(stores, stages=""):
