@@ -69,7 +69,7 @@ class Scans:
         recent_bytes = sum(f.line_bytes_max or f.rows_max * ROW_BYTES for f in recent)
         line_bytes = found.line_bytes + recent_bytes
         return Extent(
-            sum(each.rows_max for each in every),
+            sum(each.rows_expected for each in every),
             line_bytes,
             min((each.min_ns for each in every), default=scan.start_ns),
             max((each.max_ns + 1 for each in every), default=scan.end_ns),
