@@ -145,12 +145,10 @@ def ingester_component(
     service = ingester if cluster else _alone(base, ingester)
     membership = cluster.membership if cluster else None
     shutdown = Shutdown(membership, ingester, base.environment.terminate)
-    remove = partial(asyncio.to_thread, _remove_pattern_counts, base.config)
-    services = {"ingester": service, "patterns": Hooks(remove)}
-    return Component(shutdown, services, [ingester.reason_not_ready])
+    return Component(shutdown, {"ingester": service}, [ingester.reason_not_ready])
 
 
-def _remove_pattern_counts(config: Config) -> None:
+def remove_pattern_counts(config: Config) -> None:
     """Remove what 0.4.0 had not uploaded, because no delete request would find it."""
     for folder in Path(config.pattern_directory).glob("*/patterns"):
         shutil.rmtree(folder, ignore_errors=True)

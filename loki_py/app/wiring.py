@@ -32,7 +32,12 @@ from loki_py.app.deletion import deletion_of
 from loki_py.app.distributor import distributor_component
 from loki_py.app.environment import SYSTEM, Environment
 from loki_py.app.feeder import feeder_component
-from loki_py.app.ingester import Ingesters, ingester_component, ingesters_of
+from loki_py.app.ingester import (
+    Ingesters,
+    ingester_component,
+    ingesters_of,
+    remove_pattern_counts,
+)
 from loki_py.app.listeners import listeners_of
 from loki_py.app.member.membership import Shutdown
 from loki_py.app.member.ring_metrics import register_ring_metrics
@@ -371,6 +376,7 @@ def _data_directory_of(config: Config) -> Service:
         await lock.start()
         try:
             adopt_backup(config)
+            remove_pattern_counts(config)
         except BaseException:
             await lock.stop()
             raise
