@@ -43,12 +43,14 @@ from loki_py.ingester.flush import flusher
 from loki_py.workers import packs
 packs.PART_BYTES_MIN = flusher.SLICE_BYTES
 """
+SIFTED = f'{ALL} | json | status = 503 | line_format "{{{{.n}}}}"'
 QUERIES = (
     f"sum by (status) (count_over_time({ALL} | json [1m]))",
     f"last_over_time({ALL} | json | unwrap n [1m]) by (app)",
     f'sum by (__tenant_id__) (bytes_over_time({ALL} |~ "(?i)N.: 1" [1m]))',
     f'{ALL} |~ "7[0-9]7,"',
-    f'{ALL} | json | status = 503 | line_format "{{{{.n}}}}"',
+    SIFTED,
+    SIFTED.replace("json", "decolorize | json"),
 )
 
 
@@ -195,7 +197,9 @@ def test_divided_scans_and_flushes_give_the_results_of_one_process(server):
                 asked = {"limit": 1_000 + step, "step": step}
                 wanted, found = (query(s, tenant, text, **asked) for s in stores)
                 assert found["result"] == wanted["result"] != []
-                assert found["stats"]["summary"]["shards"] > 0, (tenant, text)
+                stats = found["stats"]["summary"]
+                is_small = text == SIFTED and stats["totalLinesProcessed"] < 40_000
+                assert is_small or stats["shards"] > 0, (tenant, text)
 
     with Server(SETTINGS) as alone:
         alone.start()

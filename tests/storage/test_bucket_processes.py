@@ -107,7 +107,7 @@ def bucket(tmp_path_factory):
                     ]
                     assert api.push(streams).status == 204
                     api.flush()
-                until(lambda: not list(server.data.glob("flush/*")))
+                until(lambda: not list(server.data.glob("flush/*.parquet")))
             reference = responses_of(server.port)
             server.stop()
             shutil.rmtree(server.data)
