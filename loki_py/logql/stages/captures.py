@@ -7,7 +7,7 @@ import numpy as np
 import polars as pl
 
 from loki_py.logql import ast
-from loki_py.logql.exec.frame import Frame, constant, with_nulls
+from loki_py.logql.exec.frame import Frame, constant, true_in, with_nulls
 from loki_py.logql.patterns import Capture, PatternPart, parse_pattern
 from loki_py.logql.regexps import compile_regexp
 from loki_py.logql.shapes import parser_rules
@@ -28,6 +28,10 @@ from loki_py.logql.stages.stage import (
     Wants,
 )
 from loki_py.shapes.texts import Shapes
+
+PROBED_ROWS_MIN = 2_048
+PROBE_STEP = 101
+MOST_SHARE = 0.75
 
 
 def regexp(stage: ast.RegexpParser, wants: Wants) -> Apply:
@@ -65,6 +69,18 @@ def _groups_of(stage: ast.RegexpParser, wants: Wants) -> list[str]:
 def _captured(
     search: Regex, lines: pl.Series, names: Sequence[str]
 ) -> dict[str, pl.Series]:
+    if _match_mostly(search, lines):
+        # One pass is enough, except for the lines that capture nothing.
+        columns = search.groups_of(lines, names)
+        is_unmatched = np.ones(len(lines), np.bool_)
+        for each in columns:
+            is_unmatched &= true_in(each == "")
+        if is_unmatched.any():
+            is_unmatched &= ~search.found_in(with_nulls(lines, ~is_unmatched))
+        return {
+            name: with_nulls(each, is_unmatched)
+            for name, each in zip(names, columns, strict=True)
+        }
     # Find the matching lines first, because that is much cheaper than capturing.
     matched = search.found_in(lines)
     columns = search.groups_of(lines.filter(pl.Series(matched)), names)
@@ -72,6 +88,12 @@ def _captured(
         rows = pl.Series(np.flatnonzero(matched))
         columns = [constant(None, len(lines)).scatter(rows, c) for c in columns]
     return dict(zip(names, columns, strict=True))
+
+
+def _match_mostly(search: Regex, lines: pl.Series) -> bool:
+    if len(lines) < PROBED_ROWS_MIN:
+        return False
+    return bool(search.found_in(lines.gather_every(PROBE_STEP)).mean() >= MOST_SHARE)
 
 
 def pattern(stage: ast.PatternParser, wants: Wants) -> Apply:

@@ -10,6 +10,7 @@ import re2
 
 from loki_py.logql.literals import TextInvalid
 from loki_py.logql.regexps import compile_regexp
+from loki_py.logql.stages.captures import PROBED_ROWS_MIN, _captured
 from loki_py.logql.stages.regex import Regex, anchored, rust_pattern
 
 STRINGS = [
@@ -105,6 +106,18 @@ def test_named_groups_agree_with_re2(pattern, names):
 def test_pattern_with_engine_specific_syntax_runs_in_re2(pattern):
     """Patterns that Rust's regex engine may interpret differently run in RE2."""
     assert rust_pattern(pattern) is None
+
+
+@pytest.mark.parametrize("usual", ["a b", " ", "unmatched", None])
+@pytest.mark.parametrize("pattern", ["(?P<x>a)? (?P<y>b*)", r"(?P<x>\pL)? (?P<y>X?)"])
+def test_only_lines_without_a_match_lack_the_labels(pattern, usual):
+    lines = [*[usual] * PROBED_ROWS_MIN, *STRINGS, None]
+
+    found = _captured(Regex(pattern), pl.Series(lines, dtype=pl.String), ["x", "y"])
+
+    matches = [compiled(pattern).search(line or "") for line in lines]
+    for name in "xy":
+        assert found[name].to_list() == [m and (m.group(name) or "") for m in matches]
 
 
 def test_capture_group_never_splits_a_multibyte_character():
