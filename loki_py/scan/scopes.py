@@ -11,7 +11,7 @@ from functools import cached_property
 import numpy as np
 import numpy.typing as npt
 
-from loki_py.model.batch import EntryBatch
+from loki_py.model.batch import EntryBatch, Timestamps
 from loki_py.model.runs import StreamRuns
 
 Flags = npt.NDArray[np.bool_]
@@ -79,5 +79,9 @@ class Scope:
     def rows_of(self, batch: EntryBatch) -> EntryBatch:
         times, mask = batch.timestamp_ns, self.streams[batch.stream]
         if len(times) and not self.covers(int(times.min()), int(times.max())):
-            mask &= np.searchsorted(np.ravel(self.spans), times, "right") % 2 == 1
+            mask &= are_within(times, self.spans)
         return batch.filter(mask)
+
+
+def are_within(times: Timestamps, spans: Spans) -> npt.NDArray[np.bool_]:
+    return (np.ravel(spans).searchsorted(times, "right") & 1).astype(np.bool_)

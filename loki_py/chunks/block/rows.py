@@ -13,9 +13,10 @@ from loki_py.chunks.block.parts import BlockPart
 from loki_py.chunks.block.sections import Lines, Sections
 from loki_py.model.batch import EntryBatch, Rows, StreamIndex, Timestamps, joined_arrays
 from loki_py.model.labels import LabelSet
-from loki_py.model.runs import TimeRuns
+from loki_py.model.runs import TimeRuns, run_starts
 from loki_py.scan.fragments import no_rows
 from loki_py.scan.line_search import SEARCHED_ROWS_MIN, Hits
+from loki_py.scan.scopes import Spans, are_within
 from loki_py.scan.spec import Columns, ReadStats
 
 BISECTED_RUNS_MAX = 48
@@ -81,6 +82,23 @@ class BlockRows:
         if newest_first:
             self._first = self._first + self._rows - rows
         self._rows, self._count = rows, len(first)
+
+    def keep_within(self, windows: Spans) -> None:
+        """Narrow the rows to some time ranges, which may split runs."""
+        if not self._count:
+            return
+        times = joined_arrays(self._times_of(self._portions()))
+        kept = are_within(times, windows).nonzero()[0]
+        self._count = len(kept)
+        if not len(kept):
+            self._rows = np.zeros_like(self._rows)
+            return
+        ends = self._rows.cumsum()
+        run = ends.searchsorted(kept, "right")
+        starts = run_starts(run + kept - np.arange(len(kept)))  # a new run, or a gap
+        self._part = self._part.of_runs(run[starts])
+        self._first = (self._first + self._rows - ends)[run[starts]] + kept[starts]
+        self._rows = np.diff(starts, append=len(kept))
 
     def batch(self, columns: Columns, stats: ReadStats) -> EntryBatch:
         """Return the rows in file order; `stats` also counts rows a search drops."""

@@ -16,7 +16,7 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.runs import StreamRuns, TimeRuns
 from loki_py.scan.fragments import Fragment, ScopedFragment, cache_key_of
 from loki_py.scan.hot_fragments import FlushedFile, HotFragment
-from loki_py.scan.scopes import ALWAYS, Scope
+from loki_py.scan.scopes import ALWAYS, Scope, Spans
 from loki_py.scan.spec import Columns, ReadStats, Scan, Skipped
 
 T = TypeVar("T")
@@ -58,12 +58,14 @@ class BlockFragment(HotFragment):
     Attributes:
         span: a time range that restricts the fragment beyond the scan's own range.
         picks: the arguments of `picked`, if it has only some rows of the runs.
+        windows: rows outside them need not be read; a `ScopedFragment` drops them.
     """
 
     scan: FileScan
     part: BlockPart
     span: tuple[int, int] = ALWAYS[0]
     picks: tuple[Rows, Rows, Rows] | None = None
+    windows: Spans = ALWAYS
 
     @property
     def streams(self) -> Sequence[LabelSet]:
@@ -143,11 +145,13 @@ class BlockFragment(HotFragment):
         if (min_ns, max_ns) != (part.min_ns, part.max_ns):
             part = replace(part, min_ns=min_ns, max_ns=max_ns, is_cut=True)
         return ScopedFragment.of(
-            BlockFragment(self.scan, part, span, self.picks), scope
+            BlockFragment(self.scan, part, span, self.picks, scope.spans), scope
         )
 
     def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:
         def read(rows: BlockRows) -> EntryBatch:
+            if len(self.windows) > 1:
+                rows.keep_within(self.windows)
             if not columns.limit:
                 return rows.batch(columns, stats)
             rows.keep_first(columns.limit, newest_first=columns.newest_first)

@@ -1,5 +1,6 @@
 """Searching blocks before reading rows gives the same entries with less work."""
 
+import random
 import types
 from dataclasses import replace
 
@@ -213,7 +214,9 @@ def test_damage_is_detected_in_blocks_that_are_searched_but_not_read(tmp_path):
         fragment.read(Columns(search=search_for("needle")), ReadStats())
 
 
-@pytest.mark.parametrize("spans", [ALWAYS, ((10, 20), (4_000, 4_500))])
+@pytest.mark.parametrize(
+    "spans", [ALWAYS, ((10, 20), (4_000, 4_500)), ((16, 16), (99, 99))]
+)
 @pytest.mark.parametrize("mine", [(1, 0, 1), (0, 1, 0), (1, 1, 1), (0, 0, 0)])
 def test_restricted_fragment_has_the_rows_of_its_scope(tmp_path, mine, spans):
     (fragment,) = fragments_of(tmp_path, streams=(0, 2, 3), start_ns=15)
@@ -223,3 +226,22 @@ def test_restricted_fragment_has_the_rows_of_its_scope(tmp_path, mine, spans):
 
     found = rows_of(restricted.read(Columns(), ReadStats())) if restricted else []
     assert found == rows_of(scope.rows_of(fragment.read(Columns(), ReadStats())))
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_only_the_rows_within_several_windows_are_read(tmp_path, seed):
+    (fragment,) = fragments_of(tmp_path, streams=(0, 2, 3), start_ns=15)
+    chosen = random.Random(seed)
+    times = range(chosen.choice((100, fragment.max_ns)))
+    edges = sorted(chosen.sample(times, chosen.choice((4, 10, 80))))
+    spans = (*zip(edges[::2], edges[1::2], strict=True),)
+    scope = Scope(np.ones(3, np.bool_), spans)
+    stats = ReadStats()
+
+    restricted = fragment.restrict(scope)
+
+    wanted = scope.rows_of(fragment.read(Columns(), ReadStats()))
+    assert rows_of(restricted.read(Columns(), stats)) == rows_of(wanted)
+    assert stats.block_rows == len(wanted)
+    searched = restricted.read(Columns(search=search_for("needle")), stats)
+    assert rows_containing([searched], "needle") == rows_containing([wanted], "needle")
