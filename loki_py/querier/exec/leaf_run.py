@@ -62,9 +62,10 @@ batch has a fixed cost, and threads with small batches mostly wait for the GIL."
 
 FIRST_GROUP_SHARE = 1 / 2
 """The size of the first task group relative to a full group. A smaller group starts
-sooner, and leaves work for a second runner."""
+sooner, and leaves work for a second runner. It does not apply where a group reads only
+its first rows by time, because two groups would read twice as many."""
 
-LIMITED_GROUP_RATIO = 6
+LIMITED_GROUP_RATIO = 8
 """A group of packs is this much larger if only its first rows by time are copied."""
 
 
@@ -318,7 +319,8 @@ class LeafRun:
 
     def _next_group(self) -> tuple[int, bool]:
         """Return how many tasks to evaluate next, and whether that group is full."""
-        most = 1 if self._evaluating or self.tasks_count else FIRST_GROUP_SHARE
+        is_first = not (self._evaluating or self.tasks_count)
+        most = FIRST_GROUP_SHARE if is_first and not self.leaf.scan.rows_wanted else 1
         delegate = self._fetching[0].delegate
         for count, total in enumerate(accumulate(f.share for f in self._fetching)):
             if total > most or self._fetching[count].delegate is not delegate:
