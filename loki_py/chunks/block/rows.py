@@ -22,6 +22,9 @@ from loki_py.scan.spec import Columns, ReadStats
 BISECTED_RUNS_MAX = 48
 """Up to this many runs are bisected one by one; more use a vectorised binary search."""
 
+SLICED_ROWS_MIN = 64
+"""With shorter spans on average, gathering a column's rows costs less than slices."""
+
 _Portions: TypeAlias = list[tuple[int, Any]]
 """Rows in file order, as pairs of a block number and a slice or array of its rows."""
 
@@ -121,6 +124,8 @@ class BlockRows:
         stream = self._numbers.take(self._part.runs["stream"])
         if hits is None:
             stream = stream.repeat(self._rows)
+            if (len(portions) - len(self._part.blocks)) * SLICED_ROWS_MIN > self._count:
+                portions = self._gathered()
         else:
             portions, run = self._portions_of(hits.rows)
             stream = stream[run]
@@ -168,10 +173,11 @@ class BlockRows:
         spans = (
             part.spans if is_whole else part.spans_of(first, self._rows, self._count)
         )
-        if spans is not None:
-            return spans
+        return self._gathered() if spans is None else spans
+
+    def _gathered(self) -> _Portions:
         ends = np.append(0, self._rows.cumsum())
-        rows = np.arange(self._count) + (first - ends[:-1]).repeat(self._rows)
+        rows = np.arange(self._count) + (self._first - ends[:-1]).repeat(self._rows)
         by_block = self._part.blocks.items()
         return [(b, rows[ends[own.start] : ends[own.stop]]) for b, own in by_block]
 
