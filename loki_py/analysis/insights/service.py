@@ -39,6 +39,9 @@ COUNTED_FACTOR = 10
 """Messages are counted if there are this many times as many lines as the sample takes.
 The sample then only gives examples and errors, so little more than its size is read."""
 
+COUNTED_ROWS_MAX = 1_000_000
+"""Counting more rows takes much longer than a sample, whose time has a bound."""
+
 BASELINE_FACTOR = 4
 """The default baseline is this many times as long as the selection."""
 
@@ -196,8 +199,8 @@ async def _filled(
     extent = await scans.extent_of(scan)
     share = extent.share
     counts = None
-    are_many = extent.rows > COUNTED_FACTOR * size
-    if request.counts_messages and are_many and is_countable(query):
+    pays = COUNTED_FACTOR * size < extent.rows <= COUNTED_ROWS_MAX
+    if request.counts_messages and pays and is_countable(query):
         step_ns = -((request.start_ns - request.end_ns) // INTERVALS)
         counts = await counted(scans, query, extent, Steps(request.start_ns, step_ns))
         share = min(share, _share_for(size, counts.lines))

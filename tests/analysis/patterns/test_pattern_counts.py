@@ -10,6 +10,7 @@ from fakes.odd_lines import lines_of
 from fakes.rigs.shaped_stores import START, S, Stores
 
 from loki_py.analysis import scans
+from loki_py.analysis.insights import service
 from loki_py.analysis.insights.patterns import top_patterns
 from loki_py.analysis.insights.service import InsightQuerier, SampleRequest
 from loki_py.analysis.patterns import counts, querier
@@ -149,6 +150,16 @@ async def test_insights_have_exact_counts_even_beyond_their_sample(stores):
     assert await top_of(stores, '!= "paid"') == dict([*EXACT.items()][1:])
     assert await top_of(stores, '|= "absent"') == {}
     assert await top_of(stores, '| line_format "x"') == {"x": LINES}
+
+
+async def test_insights_only_sample_very_many_lines(stores, monkeypatch):
+    flush(stores, shop_lines())
+    monkeypatch.setattr(service, "COUNTED_ROWS_MAX", LINES - 1)
+
+    found = await top_of(stores)
+
+    assert found != EXACT
+    assert sum(found.values()) == pytest.approx(LINES, abs=1)
 
 
 async def test_errors_divide_the_count_of_their_message(stores):
