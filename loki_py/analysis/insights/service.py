@@ -6,8 +6,6 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
-import polars as pl
-
 from loki_py.analysis.insights.reservoir import Reservoir
 from loki_py.analysis.insights.sample import Sample, sample_of
 from loki_py.analysis.insights.traces import TraceLine, id_fields, merged, trace_queries
@@ -41,6 +39,9 @@ The sample then only gives examples and errors, so little more than its size is 
 
 COUNTED_ROWS_MAX = 1_000_000
 """Counting more rows takes much longer than a sample, whose time has a bound."""
+
+COMMON_ERRORS_SHARE = 0.01
+"""With more errors, few row groups lack one, so a scan for them alone saves nothing."""
 
 BASELINE_FACTOR = 4
 """The default baseline is this many times as long as the selection."""
@@ -198,27 +199,21 @@ async def _filled(
     size = request.size
     extent = await scans.extent_of(scan)
     share = extent.share
+    wider = min(1.0, ERRORS_BYTES_MAX / max(extent.line_bytes, 1))
     counts = None
     pays = COUNTED_FACTOR * size < extent.rows <= COUNTED_ROWS_MAX
     if request.counts_messages and pays and is_countable(query):
         step_ns = -((request.start_ns - request.end_ns) // INTERVALS)
         counts = await counted(scans, query, extent, Steps(request.start_ns, step_ns))
-        share = min(share, _share_for(size, counts.lines))
+        share, wider = (min(share, each) for each in _shares_for(size, counts))
         scan = replace(scan, start_ns=extent.start_ns, end_ns=extent.end_ns)
     new = partial(Reservoir, query, size)
     reservoir = await scans.read(
         scan, new, share, rows_min=size // 4 if counts else size
     )
     errors = reservoir.errors
-    wider = min(1.0, ERRORS_BYTES_MAX / max(extent.line_bytes, 1))
     are_few = errors.matched.total() * wider / errors.share <= errors.size
-    wants_errors = request.counts_errors and are_few
-    if counts:
-        lines = counts.lines.filter(
-            pl.col("level").str.contains(f"^(?:{ERROR_LEVELS})")
-        )
-        wider = min(extent.share, _share_for(size, lines))
-        wants_errors = not lines.is_empty()
+    wants_errors = counts is not None or (request.counts_errors and are_few)
     if wants_errors and errors.share < wider:
         query = _only_errors(query)
         scan = _scan_of(query, start_ns=scan.start_ns, end_ns=scan.end_ns)
@@ -229,8 +224,14 @@ async def _filled(
     return reservoir, counts
 
 
-def _share_for(rows_count: int, lines: pl.DataFrame) -> float:
-    return rows_count / max(float(lines["weight"].sum()), 1)
+def _shares_for(size: int, counts: Counts) -> tuple[float, float]:
+    """Return the shares of all lines and of errors that a sample needs."""
+    is_error = counts.lines["level"].str.contains(f"^(?:{ERROR_LEVELS})")
+    lines_count = max(float(counts.lines["weight"].sum()), 1)
+    errors_count = float(counts.lines["weight"].filter(is_error).sum())
+    wider = size / errors_count if errors_count else 0
+    are_common = errors_count >= COMMON_ERRORS_SHARE * lines_count
+    return wider if are_common else size / lines_count, wider
 
 
 def _scan_of(query: ast.LogQuery, *, start_ns: int, end_ns: int) -> Scan:
