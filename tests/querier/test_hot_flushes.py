@@ -18,7 +18,7 @@ from loki_py.errors import Unavailable
 from loki_py.ingester.blocks import sidecars
 from loki_py.ingester.flush import flusher
 from loki_py.querier.exec.executor import QueryExecutor
-from loki_py.querier.plan import hot_flushes, planner
+from loki_py.querier.plan import hot_flushes, planner, shapes
 from loki_py.querier.requests import RangeRequest
 from loki_py.querier.service import Querier
 from loki_py.querier.sources.catalog import Sources
@@ -85,6 +85,7 @@ class Hot:
 def rig(tmp_path, monkeypatch):
     monkeypatch.setattr(sidecars, "LINE_BYTES_MIN", 0)
     monkeypatch.setattr(shape_writer, "ROWS_MIN", 20)
+    monkeypatch.setattr(shapes, "SEARCHED_RATIO_MAX", 0)
     return IngesterRig(tmp_path, unordered_window_ns=0, block_bytes_target=9_000)
 
 
@@ -189,3 +190,23 @@ def test_example_in_the_docs_is_what_the_writer_produces():
     head = encode_sidecar_head(segments, start=16, object_bytes=64, footer_bytes=32)
 
     assert head == hex_example("sidecar.md", "sidecar-head")
+
+
+@pytest.mark.parametrize(
+    ("bound", "parses_shapes"), [("SEARCHED_RATIO_MAX", True), ("REPEATS_MIN", False)]
+)
+async def test_lines_are_read_where_shapes_cost_more(
+    rig, monkeypatch, bound, parses_shapes
+):
+    async def uses_shapes(stages):
+        query = f"sum(count_over_time({ALL} {stages} [1m]))"
+        return (await hot.compare(query, afresh=True)).rows_promoted > 0
+
+    async with started(rig) as hot:
+        await hot.fill(random.Random(1))
+        assert await uses_shapes('|= "refused"')
+
+        monkeypatch.setattr(shapes, bound, 1_000)
+
+        assert not await uses_shapes('|= "refused"')
+        assert await uses_shapes("| logfmt | status > 404") == parses_shapes

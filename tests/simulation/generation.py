@@ -151,6 +151,8 @@ SHAPE_THRESHOLDS = {
     "ingester.blocks.sidecars.LINE_BYTES_MIN": (0, 0, 2_000),
     "logql.shapes.rule.TRIAL_BYTES_MIN": (0, 1 << 20),
     "querier.plan.hot_flushes.ROWS_MIN": (0, 0, 10),
+    "querier.plan.shapes.REPEATS_MIN": (0, 0, 2),
+    "querier.plan.shapes.SEARCHED_RATIO_MAX": (0, 0, 8),
     "querier.plan.planner.UNSIFTED_RATIO": (0, 1),
     "querier.plan.portions.RARE_RATIO": (0, 4),
     "querier.plan.portions.SIFTED_BYTES_MIN": (0,),

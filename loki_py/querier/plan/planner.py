@@ -386,7 +386,11 @@ class Planner:
         if self._leaf.sampling and not scan.shapes.replaces_lines:
             return None
         columns = replace(scan.columns, line=False)
-        return ShapeStep(scan.shapes, columns, bool(self._found.relabel))
+        is_relabelled = bool(self._found.relabel)
+        has_search = bool(self._columns.search)
+        return ShapeStep(
+            scan.shapes, columns, is_relabelled, has_search, scan.needs_shapes
+        )
 
     @cached_property
     def _portions(self) -> Portions:

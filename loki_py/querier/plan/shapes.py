@@ -35,6 +35,11 @@ from loki_py.shapes.texts import Shapes
 BLOCKS_RATIO_MAX = 4
 """Blocks are not used if they are this many times as large as the wanted row groups."""
 
+SEARCHED_RATIO_MAX = 8
+REPEATS_MIN = 10
+"""In the hot tier, searching lines is faster up to this many times the size of their
+shapes. Any query is faster on lines with fewer rows for each shape."""
+
 AHEAD_BYTES_MAX = 1 << 20
 AHEAD_SHARE_MAX = 1 / 4
 """Shapes are fetched with the footer if their budget is at most this large, and this
@@ -74,11 +79,15 @@ class ShapeStep:
     Attributes:
         columns: those of the scan, without lines.
         is_relabelled: whether the query sees other labels than the stored ones.
+        has_search: whether a fast search of the lines would serve as well.
+        is_needed: see `Scan.needs_shapes`.
     """
 
     query: ShapeQuery
     columns: Columns
     is_relabelled: bool
+    has_search: bool
+    is_needed: bool
 
     @property
     def replaces_lines(self) -> bool:
@@ -115,6 +124,9 @@ class ShapeStep:
         parses = self.query.parses(replaces_lines=replaces_lines)
         if not (parses or self.query.searches):
             return []
+        may_search = groups.copy and self.has_search and not (parses or self.is_needed)
+        if may_search and _are_short(rows):
+            return []
         detail = footer.shape_details.take(rows.row_group)
         is_shaped = detail >= int(Detail.FIELDS if parses else Detail.WORDS)
         if excluded is not None:
@@ -130,7 +142,7 @@ class ShapeStep:
 
     def sifted(self, parts: Sequence[Shaped], stats: ReadStats) -> Left:
         """Return the rows that may pass the query's filters."""
-        left, located = _located(parts, stats)
+        left, located = _located(parts, stats, is_needed=self.is_needed)
         if not located:
             return left
         selections = [part.groups.rows for part in located]
@@ -162,7 +174,7 @@ class ShapeStep:
         sizes = (self._metadata_bytes_of(part.groups.rows) for part in parts)
         if max(sizes, default=0) > METADATA_BYTES_MAX:
             return {}, self.sifted(parts, stats)
-        left, located = _located(parts, stats)
+        left, located = _located(parts, stats, is_needed=self.is_needed)
         if not located:
             return {}, left
         shapes, streams, stream = _joined(located.values())
@@ -247,6 +259,12 @@ def decided_together(parts: Sequence[Shaped]) -> Iterator[list[Shaped]]:
         yield group
 
 
+def _are_short(rows: PackSelection) -> bool:
+    footer = rows.footer
+    row_bytes = sum(ref.unpacked_bytes for ref in footer.shapes) / footer.rows
+    return rows.line_bytes_max < SEARCHED_RATIO_MAX * row_bytes * rows.rows_stored
+
+
 def _by_block(
     rows: PackSelection, runs: Rows, refs: Sequence[ShapeBlockRef]
 ) -> list[Rows]:
@@ -258,9 +276,9 @@ def _by_block(
 
 
 def _located(
-    parts: Sequence[Shaped], stats: ReadStats
+    parts: Sequence[Shaped], stats: ReadStats, *, is_needed: bool
 ) -> tuple[Left, dict[Shaped, BlockRows]]:
-    """Fetch the blocks; return all rows, and the parts that have intact shapes."""
+    """Fetch the blocks; return all rows, and the parts that have useful shapes."""
     left = {part: part.groups.rows for part in parts}
     located = {}
     stored_bytes = sum(_stored_bytes_of(part.groups.rows) for part in parts)
@@ -272,7 +290,8 @@ def _located(
     ]
     found = parts[0].groups.reader.shapes(wanted, stats)
     for part, block in zip(parts, chain(*found), strict=True):
-        if block is None:
+        repeats_min = REPEATS_MIN if part.groups.copy and not is_needed else 0
+        if block is None or part.ref.rows < repeats_min * len(block.texts):
             continue
         own = BlockRows(part.groups.rows, part.ref, block)
         if len(own.row):
