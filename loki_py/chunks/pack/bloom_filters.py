@@ -106,8 +106,10 @@ class _AllOf(NamedTuple):
         return _AllOf(self.keys[: count_max - bool(of_ids)], of_ids)
 
 
-def filter_of(batches: Iterable[EntryBatch], *, stored_bytes: int) -> tuple[Bytes, int]:
-    """Return a row group's filter, uint8[PARTITIONS, n], and its keys for each id."""
+def filter_of(
+    batches: Iterable[EntryBatch], *, stored_bytes: int
+) -> tuple[Bytes, int, bool]:
+    """Return a filter, uint8[PARTITIONS, n], its keys per id, and if it has ESCAPED."""
     keys = []
     of_ids = []
     for batch in batches:
@@ -121,7 +123,8 @@ def filter_of(batches: Iterable[EntryBatch], *, stored_bytes: int) -> tuple[Byte
     count = sum(map(len, keys))
     outputs = Output(np.uint8, count + PARTITIONS), Output(np.uint32, 1)
     bits, size = run("bloom_bits", keys, count, *outputs)
-    return bits[: PARTITIONS * size[0]].reshape(PARTITIONS, -1).copy(), id_keys
+    bits = bits[: PARTITIONS * size[0]].reshape(PARTITIONS, -1).copy()
+    return bits, id_keys, any(ESCAPED in each for each in keys)
 
 
 def partitions_of(filters: Sequence[Bytes]) -> Iterator[bytes]:
@@ -240,7 +243,8 @@ class _LabelKeys:
             yield self.in_metadata if footer.filters.has_metadata else _AllOf()
         if self.in_lines is not None:
             yield from self.in_lines.alternatives(footer)
-            yield _AllOf((ESCAPED,))
+            if footer.filters.has_escapes:  # the key alone errs in 1 of 7 row groups
+                yield _AllOf((ESCAPED,))
 
 
 @dataclass(frozen=True, slots=True)

@@ -40,6 +40,7 @@ class FilterLayout:
         in_grid: whether n-grams were chosen by position, as in flushed version 2 packs.
         has_metadata: whether the filters cover metadata values.
         id_keys: how many keys an id has in each row group; None before release 0.5.0.
+        has_escapes: whether any row group may have the key `ESCAPED`.
     """
 
     start: int
@@ -48,6 +49,7 @@ class FilterLayout:
     in_grid: bool = False
     has_metadata: bool = True
     id_keys: npt.NDArray[np.int64] | None = None
+    has_escapes: bool = True
 
 
 class RollupBlock(NamedTuple):
@@ -142,7 +144,10 @@ class PackFooter:
         sizes = np.array(filters["partition_bytes"], np.int64)
         window = filters.get("window", UNNAMED_WINDOW)
         id_keys = np.array(filters["id_keys"]) if "id_keys" in filters else None
-        self.filters = FilterLayout(filters["start"], sizes, window, id_keys=id_keys)
+        has_escapes = filters.get("has_escapes", True)
+        self.filters = FilterLayout(
+            filters["start"], sizes, window, id_keys=id_keys, has_escapes=has_escapes
+        )
         blocks = json.loads(values[pack_format.KEY_ROLLUPS])
         self.rollups = [RollupBlock(*block) for block in blocks]
 

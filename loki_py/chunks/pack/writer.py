@@ -122,6 +122,7 @@ class PackWriter:
         self._metadata_used: list[str] = []
         self._filters: list[Bytes] = []
         self._id_keys: list[int] = []
+        self._has_escapes = False
         self._digests: list[PackDigests] | None = [] if has_digests else None
         self._chunks = _ChunkList()
         self._rollups = RollupWriter()
@@ -222,9 +223,10 @@ class PackWriter:
         stored_bytes = self._sink.written - start
         if self._shapes:
             self._shapes.append(parts, stored_bytes=stored_bytes)
-        bits, id_keys = filter_of(parts, stored_bytes=stored_bytes)
+        bits, id_keys, has_escapes = filter_of(parts, stored_bytes=stored_bytes)
         self._filters.append(bits)
         self._id_keys.append(id_keys)
+        self._has_escapes |= has_escapes
         columns = enumerate(self._columns.metadata.values())
         used = (1 << at for at, name in columns if table[name].null_count < len(table))
         self._metadata_used.append(f"{sum(used):x}")
@@ -257,7 +259,8 @@ class PackWriter:
         self._sink.write_ranges(partitions_of(self._filters))
         sizes = [each.shape[1] for each in self._filters]
         layout = {"start": start, "partition_bytes": sizes, "window": WINDOW}
-        return json.dumps({**layout, "id_keys": self._id_keys})
+        layout |= {"id_keys": self._id_keys, "has_escapes": self._has_escapes}
+        return json.dumps(layout)
 
     def _write_rollups(self) -> str:
         """Write the rollups; return their location as JSON for the footer."""

@@ -199,6 +199,19 @@ def test_unicode_escapes_of_plain_characters_add_the_escaped_marker_key(spelling
     assert marked == {*string.ascii_letters, *string.digits, *"-._:"}
 
 
+@pytest.mark.parametrize(
+    "escaped", [[], [r'{"id": "\u0061bsent-from-all-other-lines"}']]
+)
+def test_parsed_value_is_sought_in_escapes_only_if_the_pack_has_any(escaped):
+    source = random.Random(1)
+    lines = [[a_line(source) for _ in range(200)] for _ in range(40)]
+    needle = LabelNeedle("id", "absent-from-all-other-lines", True)
+
+    found = Groups([escaped, *lines]).holding(labels=[(needle,)])
+
+    assert found[0] == any(found) == bool(escaped)
+
+
 def mixed(number):
     number = number * 0x9E3779B97F4A7C15 % 2**64
     return number ^ number >> 32
