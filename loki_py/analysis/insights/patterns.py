@@ -8,7 +8,7 @@ import polars as pl
 from loki_py.analysis.insights.conditions import Condition, filter_of
 from loki_py.analysis.insights.error_texts import error_patterns_of
 from loki_py.analysis.insights.sample import Sample, example_of, services_of
-from loki_py.analysis.patterns.counts import NO_COUNTS
+from loki_py.analysis.patterns.counts import NO_COUNTS, whole_counts
 from loki_py.analysis.patterns.messages import masked, messages_of
 from loki_py.analysis.patterns.templates import grouped
 from loki_py.base.runtime.checkpoints import checkpoint
@@ -34,12 +34,10 @@ def top_patterns(sample: Sample, *, patterns_max: int) -> list[dict[str, Any]]:
     lines = lines.with_columns(template=pl.coalesce("error", "template"))
     sums = lines.group_by("template").agg(pl.sum("weight"))
     top = sums.sort("weight", "template", descending=[True, False]).head(patterns_max)
+    shown = lines.join(top, "template", "semi", maintain_order="left")
+    lines_of = shown.partition_by("template", as_dict=True)
     return [
-        _described(
-            sample,
-            errors.exclusive_condition_of(template),
-            lines.filter(template=template),
-        )
+        _described(sample, errors.exclusive_condition_of(template), lines_of[template,])
         for template in top["template"]
     ]
 
@@ -75,16 +73,16 @@ def _described(
 ) -> dict[str, Any]:
     checkpoint()
     weights = lines["weight"].to_numpy()
-    interval = lines["step"].to_numpy()
+    counts = whole_counts(np.bincount(lines["step"].to_numpy(), weights, INTERVALS))
     levels = lines["level"].unique()
     return {
         "pattern": condition.value,
-        "lines": round(weights.sum()),
+        "lines": int(counts.sum()),
         "share": float(weights.sum()) / sample.total,
         "level": levels[0] if len(levels) == 1 else "",
         "services": services_of(lines),
         "example": example_of(lines["line"].fill_null(condition.value).to_frame()),
-        "counts": [round(each) for each in np.bincount(interval, weights, INTERVALS)],
+        "counts": counts.tolist(),
         "filter": filter_of(condition),
         "exclude": filter_of(condition, negated=True),
     }

@@ -129,11 +129,9 @@ def sample_of(
 
 def services_of(lines: pl.DataFrame) -> list[str]:
     """Return the services that account for the most of the given lines."""
-    sums = (
-        lines.filter(pl.col("service") != "").group_by("service").agg(pl.sum("weight"))
-    )
-    ranked = sums.sort("weight", "service", descending=[True, False])
-    return ranked["service"].head(SERVICES_MAX).to_list()
+    sums = lines.lazy().filter(pl.col("service") != "").group_by("service")
+    ranked = sums.agg(pl.sum("weight")).sort(-pl.col("weight"), "service")
+    return ranked.collect()["service"].head(SERVICES_MAX).to_list()
 
 
 def example_of(lines: pl.DataFrame) -> str:

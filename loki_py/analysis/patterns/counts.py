@@ -10,6 +10,7 @@ from functools import partial
 from typing import NamedTuple
 
 import numpy as np
+import numpy.typing as npt
 import polars as pl
 import pyarrow as pa
 
@@ -53,6 +54,7 @@ ADDED_ROWS_MAX = 200_000
 _FIELD = "message"
 _KEY = {"id": pl.UInt64, "service": pl.String, "level": pl.String, "step": pl.Int64}
 _GOLDEN_RATIO = 0.618034
+_WEIGHT_UNITS = 1 << 20
 
 
 class Steps(NamedTuple):
@@ -67,7 +69,8 @@ class Counts(NamedTuple):
 
     Attributes:
         messages: `id` and `text`, a result of `framed_messages_of`.
-        lines: `id`, `service`, `level`, `step` and `weight`, the number of lines.
+        lines: `id`, `service`, `level`, `step` and `weight`, a number of lines.
+            Several rows may differ only in their weights.
     """
 
     messages: pl.DataFrame
@@ -83,6 +86,19 @@ NO_COUNTS = Counts(
     pl.DataFrame(schema={"id": pl.UInt64, "text": pl.String}),
     pl.DataFrame(schema={**_KEY, "weight": pl.Float64}),
 )
+
+
+def whole_counts(weights: npt.NDArray[np.number], step: Rows | int = 0) -> Rows:
+    """Round the weights of ascending steps, so that each step retains its sum.
+
+    Each remainder is carried to the next weight: 1.4 three times gives 1, 2 and 1. The
+    first remainder differs by step, so that no position is always rounded down.
+    """
+    exact = np.round(weights * _WEIGHT_UNITS).astype(np.int64)
+    carried = (0.5 + step * _GOLDEN_RATIO) % 1 * _WEIGHT_UNITS
+    ends = exact.cumsum() + np.int64(carried)
+    counts: Rows = ends // _WEIGHT_UNITS - (ends - exact) // _WEIGHT_UNITS
+    return counts
 
 
 def is_countable(query: ast.LogQuery) -> bool:
@@ -188,28 +204,28 @@ class MessageCounter:
         strata, stratum = dense_ids(service * len(levels) + level)
         step = self._steps_of(batch)
         step_min = step.min()
-        steps, step = dense_ids(step - step_min)
-        cell = stratum * len(steps) + step
+        steps_count = step.max() - step_min + 1
+        cell = stratum * steps_count + (step - step_min)
         if batch.fields is None:
             wanted = MASKED_LINES * rows_read / max(self._extent.rows * self._share, 1)
             rows, weight = _thinned(stratum, cell, wanted / len(batch))
             texts = framed_messages_of(batch.take(rows).line).dictionary_encode()
-            cell = cell.take(rows)
-            weight /= self._share
+            keys, key = dense_ids(_keys_of(cell.take(rows), texts))
+            weight = np.bincount(key, weight) / self._share
         else:
             texts = batch.fields[_FIELD]
-            weight = np.ones(len(batch))
-        used, text = dense_ids(texts.indices.to_numpy())
-        coded = pa.array(cell * len(used) + text).dictionary_encode()
-        keys = coded.dictionary.to_numpy()
-        stratum, step, text = np.unravel_index(keys, [*map(len, (strata, steps, used))])
+            keys, counts = np.unique(_keys_of(cell, texts), return_counts=True)
+            weight = counts.astype(np.float64)
+        shape = len(strata), steps_count, len(texts.dictionary)
+        stratum, step, text = np.unravel_index(keys, shape)
+        used, text = dense_ids(text)
         names = [dict(services[n]).get(SERVICE, "") for n in strata // len(levels)]
         lines = {
             "id": text,
             "service": pa.array(names).take(stratum),
             "level": levels.take(strata[stratum] % len(levels)),
-            "step": steps.take(step) + step_min,
-            "weight": np.bincount(coded.indices.to_numpy(), weight),
+            "step": step + step_min,
+            "weight": weight,
         }
         return _Partial(texts.dictionary.take(used), pa.table(lines), len(batch))
 
@@ -234,7 +250,8 @@ class MessageCounter:
         added = _joined(self._added)
         messages = pl.concat([self.counts.messages, added.messages]).unique("id")
         lines = pl.concat([self.counts.lines, added.lines])
-        lines = lines.group_by(*_KEY).agg(pl.sum("weight"))
+        if len(lines) > ADDED_ROWS_MAX:
+            lines = lines.group_by(*_KEY).agg(pl.sum("weight"))
         if len(messages) > MESSAGES_MAX:
             lines = _of_fewer_messages(Counts(messages, lines), seed=self.rows_matched)
             messages = messages.join(lines, "id", "semi")
@@ -253,6 +270,11 @@ class MessageCounter:
             times = times - (times - start_ns) % width_ns + offsets
             times = times.clip(max=end_ns - 1)
         return (times - self._steps.first_ns) // self._steps.step_ns
+
+
+def _keys_of(cell: Rows, texts: "pa.DictionaryArray") -> Rows:
+    keys: Rows = cell * len(texts.dictionary) + texts.indices.to_numpy()
+    return keys
 
 
 def _levels_of(batch: EntryBatch) -> "tuple[pa.Array, Rows]":

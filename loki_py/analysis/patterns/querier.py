@@ -4,14 +4,16 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 
+import numpy as np
 import polars as pl
 
-from loki_py.analysis.patterns.counts import Counts, Steps, counting
+from loki_py.analysis.patterns.counts import Counts, Steps, counting, whole_counts
 from loki_py.analysis.patterns.messages import line_pattern_of
 from loki_py.analysis.patterns.templates import grouped
 from loki_py.analysis.scans import Scans
 from loki_py.base.time_units import NS_PER_S
 from loki_py.logql import ast
+from loki_py.model.batch import Rows
 from loki_py.model.matchers import Matcher
 from loki_py.querier.plan.sampling import Extent
 from loki_py.querier.service import Querier
@@ -33,12 +35,12 @@ class Pattern:
     """One pattern of the lines of one level.
 
     Attributes:
-        samples: pairs of (start of the step in ns, line count), in time order.
+        samples: int64[n, 2]; a step's start in ns and its lines, in time order.
     """
 
     pattern: str
     level: str
-    samples: Sequence[tuple[int, int]]
+    samples: Rows
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,25 +92,33 @@ class PatternQuerier:
         texts = map(line_pattern_of, messages["frame"], grouped(messages["masked"]))
         patterns = messages.select("id", pattern=pl.Series([*texts], dtype=pl.String))
         patterns = patterns.with_columns(number=pl.col("pattern").rank("dense"))
-        curves = (
-            counts.lines.join(patterns.drop("pattern"), "id")
-            .group_by("number", "level", "step")
+        levels = pl.Enum(counts.lines["level"].unique().sort())
+        level = pl.col("level").to_physical()
+        cell = (pl.col("step") - pl.min("step")) * len(levels.categories) + level
+        points = (
+            counts.lines.lazy()
+            .join(patterns.lazy().drop("pattern"), "id")
+            .group_by("step", pl.col("level").cast(levels), "number")
             .agg(pl.sum("weight"))
-            .sort("step")
+            .sort(cell * len(patterns) + pl.col("number"))
+            .collect()
+        )
+        step = points["step"].to_numpy()
+        lines = whole_counts(points["weight"].to_numpy(), step)
+        curves = (
+            points.with_columns(lines=lines)
+            .with_row_index()
             .group_by("number", "level")
-            .agg(
-                total=pl.sum("weight").round(),
-                times=pl.col("step") * step_ns,
-                counts=pl.col("weight").round().cast(pl.Int64),
-            )
+            .agg("index", total=pl.sum("lines"))
             .join(patterns.unique("number"), "number")
             .sort(-pl.col("total"), *_KEY)
         )
         self.left_out(int(curves["total"][PATTERNS_MAX:].sum()))
-        shown = curves.head(PATTERNS_MAX).select(*_KEY, "times", "counts")
+        samples = np.column_stack([step * step_ns, lines])
+        shown = curves.head(PATTERNS_MAX)
         return [
-            Pattern(text, level, [*zip(*curve, strict=True)])
-            for text, level, *curve in shown.iter_rows()
+            Pattern(text, level, samples[index.to_numpy()])
+            for text, level, index in zip(*shown[[*_KEY, "index"]], strict=True)
         ]
 
 

@@ -3,9 +3,12 @@
 from dataclasses import asdict, replace
 from typing import Annotated, Any, Literal
 
+import msgspec
+import numpy as np
 from fastapi import APIRouter, Depends, Query
 from pydantic import BeforeValidator
 
+from loki_py.analysis.patterns.querier import Pattern
 from loki_py.api.dependencies import (
     Index,
     Limits,
@@ -27,8 +30,13 @@ from loki_py.api.http.parameters import (
     parse_step,
 )
 from loki_py.api.http.requests import LokiRequest
-from loki_py.api.http.responses import EncodedResponse, encoded_result, json_response
-from loki_py.api.query.encode import with_warnings
+from loki_py.api.http.responses import (
+    EncodedResponse,
+    encoded,
+    encoded_result,
+    json_response,
+)
+from loki_py.api.query.encode import encode_json, with_warnings
 from loki_py.api.query.labels import Name
 from loki_py.api.query.stats import stats_of
 from loki_py.api.route import GET_POST, LokiRoute
@@ -246,13 +254,17 @@ async def select_patterns(
     found = await patterns.select(
         tenant, matchers, start_ns=times.start_ns, end_ns=times.end_ns, step_ns=step_ns
     )
-    shown = [
-        {
-            "pattern": each.pattern,
-            "level": each.level,
-            "samples": [(at // NS_PER_S, count) for at, count in each.samples],
-        }
-        for each in found.patterns
-    ]
-    response = {"status": "success", "data": shown}
-    return json_response(with_warnings(response, found.missing))
+
+    def encode() -> bytes:
+        shown = [*map(_pattern_of, found.patterns)]
+        response = {"status": "success", "data": shown}
+        return encode_json(with_warnings(response, found.missing))
+
+    points_count = sum(len(each.samples) for each in found.patterns)
+    return EncodedResponse(await encoded(encode, values_count=points_count))
+
+
+def _pattern_of(found: Pattern) -> dict[str, Any]:
+    samples = np.floor_divide(found.samples, (NS_PER_S, 1)).tolist()
+    printed = msgspec.Raw(encode_json(samples))  # frees the lists at once
+    return {"pattern": found.pattern, "level": found.level, "samples": printed}

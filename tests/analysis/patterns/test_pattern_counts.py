@@ -1,10 +1,12 @@
 """Patterns are counted from shapes, or estimated from a sample of the lines."""
 
 import random
+from collections import Counter
 from dataclasses import replace
 from functools import partial
 from unittest.mock import AsyncMock
 
+import numpy as np
 import pytest
 from fakes.odd_lines import lines_of
 from fakes.rigs.shaped_stores import START, S, Stores
@@ -49,9 +51,13 @@ def shop_lines():
 async def patterns_of(stores, left_out=lambda _: None):
     """Return the patterns with shapes, and those without."""
     times = {"start_ns": START, "end_ns": END, "step_ns": 60 * S}
-    return [
-        (await PatternQuerier(each, left_out).select("t", (), **times)).patterns
+    results = [
+        await PatternQuerier(each, left_out).select("t", (), **times)
         for each in stores.queriers
+    ]
+    return [
+        [replace(p, samples=[*map(tuple, p.samples.tolist())]) for p in each.patterns]
+        for each in results
     ]
 
 
@@ -85,6 +91,33 @@ async def test_shapes_stay_exact_where_lines_are_sampled(
     assert shaped[0].samples == [(START + n * 60 * S, 400) for n in range(10)]
     assert dict(plain[0].samples) == pytest.approx(dict(shaped[0].samples), rel=0.35)
     assert sum(totals_of(plain).values()) == pytest.approx(LINES, rel=0.03)
+
+
+@pytest.mark.parametrize("masked_lines", [4_300, 3_500])
+async def test_estimates_of_rare_patterns_add_up_in_each_step(
+    stores, monkeypatch, masked_lines
+):
+    """A sampled line stands for 1.4 or 1.7 lines, which no single count can show."""
+    monkeypatch.setattr(counts, "MASKED_LINES", masked_lines)
+    rng = random.Random(0)
+    names = ["".join(rng.choices("uvwxyz", k=9)) for _ in range(2_000)]
+    flush(stores, rng.choices(names, k=LINES))
+
+    _, found = await patterns_of(stores)
+
+    by_step = Counter()
+    for each in found:
+        by_step.update(dict(each.samples))
+    assert [*by_step.values()] == [LINES // 10] * 10
+
+
+def test_no_pattern_is_always_rounded_down():
+    weights = np.tile([1.4, 1.6], 100)
+
+    found = counts.whole_counts(weights, np.arange(100).repeat(2)).reshape(100, 2)
+
+    assert {*found.sum(axis=1)} == {3}
+    assert found.sum(axis=0) == pytest.approx([140, 160], abs=2)
 
 
 async def test_rare_messages_are_sampled_and_what_has_no_room_is_counted(
@@ -140,6 +173,7 @@ async def top_of(stores, stages=""):
     request = SampleRequest('{service_name="a"}' + stages, START, END, 100)
     request = replace(request, counts_messages=True)
     found = await insights.compute("t", partial(top_patterns, patterns_max=9), request)
+    assert all(sum(each["counts"]) == each["lines"] for each in found.items)
     return {each["pattern"]: each["lines"] for each in found.items}
 
 
