@@ -89,4 +89,10 @@ class Prefilter:
     @property
     def is_searchable(self) -> bool:
         """Whether a search in stored lines may pay off."""
-        return bool(self.parsed) or any(n.is_worth_searching for n in self.lines)
+        return self.searched_strings > 0
+
+    @property
+    def searched_strings(self) -> int:
+        """For how many strings the cheapest such search looks; 0 if there is none."""
+        counts = [len(each.strings) for each in self.lines if each.is_worth_searching]
+        return 1 if self.parsed else min(counts, default=0)

@@ -210,3 +210,22 @@ async def test_lines_are_read_where_shapes_cost_more(
 
         assert not await uses_shapes('|= "refused"')
         assert await uses_shapes("| logfmt | status > 404") == parses_shapes
+
+
+async def test_a_search_for_more_strings_turns_to_shapes_sooner(rig, monkeypatch):
+    async def ratios_with_shapes(stages):
+        query = f"sum(count_over_time({ALL} {stages} [1m]))"
+        found = set()
+        for ratio in (2**power for power in range(8)):
+            monkeypatch.setattr(shapes, "SEARCHED_RATIO_MAX", ratio)
+            if (await hot.compare(query, afresh=True)).rows_promoted:
+                found.add(ratio)
+        return found
+
+    async with started(rig) as hot:
+        await hot.fill(random.Random(1))
+
+        one = await ratios_with_shapes('|~ "(?i)refused"')
+        three = await ratios_with_shapes('|~ "(?i)refused|timeout|denied"')
+
+    assert one < three

@@ -387,9 +387,9 @@ class Planner:
             return None
         columns = replace(scan.columns, line=False)
         is_relabelled = bool(self._found.relabel)
-        has_search = bool(self._columns.search)
+        strings_count = scan.prefilter.searched_strings
         return ShapeStep(
-            scan.shapes, columns, is_relabelled, has_search, scan.needs_shapes
+            scan.shapes, columns, is_relabelled, strings_count, scan.needs_shapes
         )
 
     @cached_property

@@ -37,8 +37,8 @@ BLOCKS_RATIO_MAX = 4
 
 SEARCHED_RATIO_MAX = 8
 REPEATS_MIN = 10
-"""In the hot tier, searching lines is faster up to this many times the size of their
-shapes. Any query is faster on lines with fewer rows for each shape."""
+"""In the hot tier, searching for one string is faster up to this many times the size of
+the shapes. Any query is faster on lines with fewer rows for each shape."""
 
 AHEAD_BYTES_MAX = 1 << 20
 AHEAD_SHARE_MAX = 1 / 4
@@ -79,14 +79,14 @@ class ShapeStep:
     Attributes:
         columns: those of the scan, without lines.
         is_relabelled: whether the query sees other labels than the stored ones.
-        has_search: whether a fast search of the lines would serve as well.
+        searched_strings: for how many a fast search of the lines would look, if any.
         is_needed: see `Scan.needs_shapes`.
     """
 
     query: ShapeQuery
     columns: Columns
     is_relabelled: bool
-    has_search: bool
+    searched_strings: int
     is_needed: bool
 
     @property
@@ -124,8 +124,12 @@ class ShapeStep:
         parses = self.query.parses(replaces_lines=replaces_lines)
         if not (parses or self.query.searches):
             return []
-        may_search = groups.copy and self.has_search and not (parses or self.is_needed)
-        if may_search and _are_short(rows):
+        may_search = self.searched_strings and not (parses or self.is_needed)
+        if (
+            groups.copy
+            and may_search
+            and _is_search_faster(rows, self.searched_strings)
+        ):
             return []
         detail = footer.shape_details.take(rows.row_group)
         is_shaped = detail >= int(Detail.FIELDS if parses else Detail.WORDS)
@@ -259,10 +263,12 @@ def decided_together(parts: Sequence[Shaped]) -> Iterator[list[Shaped]]:
         yield group
 
 
-def _are_short(rows: PackSelection) -> bool:
+def _is_search_faster(rows: PackSelection, strings_count: int) -> bool:
     footer = rows.footer
     row_bytes = sum(ref.unpacked_bytes for ref in footer.shapes) / footer.rows
-    return rows.line_bytes_max < SEARCHED_RATIO_MAX * row_bytes * rows.rows_stored
+    # Copying the lines for the kernel costs as much as its pass for each string.
+    searched_bytes = rows.line_bytes_max * (1 + strings_count) / 2
+    return searched_bytes < SEARCHED_RATIO_MAX * row_bytes * rows.rows_stored
 
 
 def _by_block(
