@@ -5,7 +5,6 @@ and counts and logs the request. A route function only declares its parameters a
 returns its response.
 """
 
-import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from dataclasses import replace
 from typing import Any, ClassVar
@@ -33,14 +32,13 @@ from loki_py.api.http.responses import (
     response_of,
     wrong_method,
 )
-from loki_py.api.http.sending import ABORTED_STATUS, Sent, in_slices
+from loki_py.api.http.sending import ABORTED_STATUS, Sent, in_slices, until_disconnect
 from loki_py.api.http.sockets import is_socket
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.scheduler import Job
 from loki_py.base.runtime.tracebacks import drop_tracebacks
 from loki_py.base.time_units import NS_PER_MS
 from loki_py.errors import (
-    ClientGone,
     IngestersAbsent,
     RequestRejected,
     ValidationFailed,
@@ -207,7 +205,7 @@ class LokiRoute(APIRoute):
         )
         if self.gate.has_tenant:
             request.job.admit(request.caller.tenant)
-            return await _until_disconnect(request, inner(request))
+            return await until_disconnect(request.receive, inner(request))
         return await inner(request)
 
     def _report(
@@ -282,32 +280,3 @@ def _memory_bytes(response: Response) -> int:
     """Return the memory that a response occupies until it is sent."""
     source_bytes = response.source_bytes if isinstance(response, EncodedResponse) else 0
     return len(getattr(response, "body", b"")) + source_bytes
-
-
-async def _until_disconnect(request: Request, work: Awaitable[Response]) -> Response:
-    """Return the result of `work`; cancel it if the client disconnects first.
-
-    `work` runs in the request's own task, because FastAPI dependencies that `work`
-    enters may be exited later in that task.
-
-    Raises: ClientGone.
-    """
-    task = asyncio.current_task()
-    assert task is not None
-    watch = asyncio.create_task(_disconnected(request, task))
-    try:
-        return await work
-    except asyncio.CancelledError:
-        if watch.done() and task.uncancel() == 0:
-            raise ClientGone("client closed the connection") from None
-        raise
-    finally:
-        watch.cancel()
-        await asyncio.sleep(0)  # lets the watcher end in this event loop iteration
-
-
-async def _disconnected(request: Request, task: "asyncio.Task[Any]") -> None:
-    """Cancel the task when the client disconnects."""
-    while not (await request.receive())["type"].endswith(".disconnect"):
-        pass
-    task.cancel()

@@ -16,7 +16,6 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 
 import polars as pl
-from starlette.concurrency import run_in_threadpool
 
 from loki_py.api.front import Front
 from loki_py.api.server.http_server import (
@@ -246,7 +245,6 @@ async def warm_up(*listeners: Front | None) -> None:
     computing = asyncio.get_running_loop().run_in_executor(None, _warm_up_computing)
     for listener in filter(None, listeners):
         await listener.routes()
-    await run_in_threadpool(bool)  # imports the modules that send long responses
     await computing
 
 

@@ -1,15 +1,19 @@
-"""Send a response in slices, and count the bytes that were sent."""
+"""Send a response in slices while its client is there, and count the bytes."""
 
 import asyncio
-from collections.abc import AsyncIterator, Iterator, MutableMapping
+from collections.abc import Awaitable, Iterator, MutableMapping
+from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, TypeVar
 
-from starlette.responses import Response, StreamingResponse
-from starlette.types import Send
+from starlette.responses import Response
+from starlette.types import Receive, Scope, Send
 
 from loki_py.api.context import TokenWatch
 from loki_py.api.http.responses import EncodedResponse
+from loki_py.errors import ClientGone
+
+T = TypeVar("T")
 
 SLICE_BYTES_MAX = 256 << 10
 """The maximum size of one write; the write timeout applies to each such slice."""
@@ -55,43 +59,81 @@ def in_slices(response: Response, token_watch: TokenWatch) -> Response:
     Args:
         token_watch: aborts the response when the caller loses access.
     """
-    if isinstance(response, EncodedResponse) and response.batches is not None:
-        batches = _produced_on_thread(response.batches)
-    elif len(getattr(response, "body", b"")) > SLICE_BYTES_MAX:
-        batches = _single_batch(bytes(response.body))
-    else:
+    batches = response.batches if isinstance(response, EncodedResponse) else None
+    if batches is None and len(getattr(response, "body", b"")) <= SLICE_BYTES_MAX:
         return response
-    return StreamingResponse(
-        _slices(batches, token_watch), response.status_code, dict(response.headers)
-    )
+    return _SlicedResponse(response, batches, token_watch)
 
 
-async def _produced_on_thread(batches: Iterator[bytes]) -> AsyncIterator[bytes]:
-    """Yield the batches, producing each on a thread and charging it to the tenant."""
-    while (batch := await asyncio.to_thread(next, batches, None)) is not None:
-        yield batch
-
-
-async def _single_batch(batch: bytes) -> AsyncIterator[bytes]:
-    yield batch
-
-
-async def _slices(
-    batches: AsyncIterator[bytes], token_watch: TokenWatch
-) -> AsyncIterator[bytes | memoryview]:
-    """Yield the batches in slices; end when the connection has accepted the last one.
-
-    Writing a slice, even an empty one, blocks until most of the previous slice has been
-    sent. Writes to a lost connection never block, so after each slice we let the event
-    loop run the task that watches for a disconnect.
+class _SlicedResponse(Response):
+    """Sends a body, then batches; each is produced on a thread of the tenant.
 
     Raises: AccessDenied once the caller loses access.
     """
-    async for batch in batches:
-        view = memoryview(batch)
-        for first in range(0, len(view), SLICE_BYTES_MAX):
-            token_watch.check()
-            yield view[first : first + SLICE_BYTES_MAX]
-            await asyncio.sleep(0)
-    yield b""
+
+    def __init__(
+        self, whole: Response, batches: Iterator[bytes] | None, token_watch: TokenWatch
+    ) -> None:
+        super().__init__(whole.body, whole.status_code)
+        self.raw_headers = whole.raw_headers
+        self._batches = batches
+        self._token_watch = token_watch
+
+    async def __call__(self, _scope: Scope, receive: Receive, send: Send) -> None:
+        with suppress(ClientGone):
+            await until_disconnect(receive, self._send_all(send))
+
+    async def _send_all(self, send: Send) -> None:
+        head = {"status": self.status_code, "headers": self.raw_headers}
+        await send({"type": "http.response.start", **head})
+        batch: bytes | memoryview | None = self.body
+        while batch is not None:
+            view = memoryview(batch)
+            for first in range(0, len(view), SLICE_BYTES_MAX):
+                self._token_watch.check()
+                await _send_slice(send, view[first : first + SLICE_BYTES_MAX])
+            batches = self._batches
+            batch = await asyncio.to_thread(next, batches, None) if batches else None
+        await _send_slice(
+            send, b""
+        )  # waits until the connection has taken the last one
+        await send({"type": "http.response.body", "body": b"", "more_body": False})
+
+
+async def _send_slice(send: Send, data: bytes | memoryview) -> None:
+    """Wait until most of the previous slice has been sent, and write this one.
+
+    Writes to a lost connection never block, so the task that watches for a disconnect
+    gets its turn afterwards.
+    """
+    await send({"type": "http.response.body", "body": data, "more_body": True})
     await asyncio.sleep(0)
+
+
+async def until_disconnect(receive: Receive, work: Awaitable[T]) -> T:
+    """Return the result of `work`; cancel it if the client disconnects first.
+
+    `work` runs in the request's own task, because FastAPI dependencies that `work`
+    enters may be exited later in that task.
+
+    Raises: ClientGone.
+    """
+    task = asyncio.current_task()
+    assert task is not None
+    watch = asyncio.create_task(_disconnected(receive, task))
+    try:
+        return await work
+    except asyncio.CancelledError:
+        if watch.done() and task.uncancel() == 0:
+            raise ClientGone("client closed the connection") from None
+        raise
+    finally:
+        watch.cancel()
+        await asyncio.sleep(0)  # lets the watcher end in this event loop iteration
+
+
+async def _disconnected(receive: Receive, task: "asyncio.Task[Any]") -> None:
+    """Cancel the task when the client disconnects."""
+    while not (await receive())["type"].endswith(".disconnect"):
+        pass
+    task.cancel()
