@@ -75,15 +75,16 @@ class EntryBatch:
     @property
     def held_bytes(self) -> int:
         """The columns' size in memory, excluding line text that stays in a file."""
-        line = self.line
-        if isinstance(line, pa.StringViewArray):
-            size = VIEW_BYTES * len(line)
-        else:
-            size = 0 if line is None else _held_bytes_of(line)
+        strings = [*self.metadata.values()]
+        size = self.stream.nbytes + self.timestamp_ns.nbytes
+        if isinstance(self.line, pa.StringViewArray):
+            size += VIEW_BYTES * len(self.line)
+        elif self.line is not None:
+            strings.append(self.line)
         if self.metadata_rest is not None:
             size += self.metadata_rest.nbytes
-        size += sum(map(_held_bytes_of, self.metadata.values()))
-        return int(size + self.stream.nbytes + self.timestamp_ns.nbytes)
+        # Arrow's `nbytes` is several times slower.
+        return size + _span_bytes(*strings) + _OFFSET.size * sum(map(len, strings))
 
     def line_bytes(self) -> npt.NDArray[np.int64]:
         """Return the UTF-8 length of each line, int64[n]."""
@@ -182,19 +183,16 @@ class EntryBatch:
         )
 
 
-def _span_bytes(values: "pa.LargeStringArray") -> int:
+def _span_bytes(*columns: "pa.LargeStringArray") -> int:
     """Return the total size of the values, including any bytes stored under nulls."""
-    if not len(values):
-        return 0
-    offsets, first = values.buffers()[1], _OFFSET.size * values.offset
-    [start] = _OFFSET.unpack_from(offsets, first)
-    [end] = _OFFSET.unpack_from(offsets, first + _OFFSET.size * len(values))
-    return int(end - start)
-
-
-def _held_bytes_of(values: "pa.LargeStringArray") -> int:
-    """Estimate `values.nbytes`; calling that property is several times slower."""
-    return _span_bytes(values) + _OFFSET.size * len(values)
+    total = 0
+    for values in filter(len, columns):
+        offsets = values.buffers()[1]
+        first = _OFFSET.size * values.offset
+        [start] = _OFFSET.unpack_from(offsets, first)
+        [end] = _OFFSET.unpack_from(offsets, first + _OFFSET.size * len(values))
+        total += end - start
+    return total
 
 
 def _pair_bytes(

@@ -9,10 +9,10 @@ import ctypes
 import resource
 import struct
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import cache
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 import msgspec
 import numpy as np
@@ -56,8 +56,8 @@ class Sandbox:
     def __init__(self, size_bytes: int = 0) -> None:
         engine, module = compiled()
         self._store = wasmtime.Store(engine)
-        exports = wasmtime.Instance(self._store, module, []).exports(self._store)
-        self._exports: dict[str, Any] = dict(exports)
+        instance = wasmtime.Instance(self._store, module, [])
+        self._exports = cast("Mapping[str, Any]", instance.exports(self._store))
         self._memory: wasmtime.Memory = self._exports["memory"]
         self._first = self._exports["__heap_base"].value(self._store)
         self._arguments = self._exports["arguments"].value(self._store)
