@@ -30,6 +30,7 @@ class QueryContext:
     explain: bool = False
     _expected_bytes: int = 0
     _read_bytes: dict[int, int] = field(default_factory=dict)
+    _has_ended: bool = False  # `_ended.done()` would take a lock at each checkpoint
     _ended: "Future[Any]" = field(default_factory=Future)
 
     def __enter__(self) -> Self:
@@ -37,6 +38,7 @@ class QueryContext:
 
     def __exit__(self, _kind: object, error: BaseException | None, _: object) -> None:
         drop_expected_tracebacks(error)
+        self._has_ended = True
         self._ended.set_result(None)
 
     def checkpoint(self) -> None:
@@ -44,7 +46,7 @@ class QueryContext:
 
         Raises: ClientGone if the query has ended.
         """
-        if self._ended.done():
+        if self._has_ended:
             raise ClientGone("the query has ended")
         checkpoint()
 

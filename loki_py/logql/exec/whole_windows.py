@@ -15,7 +15,7 @@ _EXPANDED_MAX = 1_000_000
 """The maximum samples sorted at once; a sample counts once for each of its windows."""
 
 _PADDED_MAX = 1 << 15
-"""Windows of any sizes are sorted together if their matrix is at most this large."""
+"""Small windows are sorted together, whatever their sizes, in a matrix this large."""
 
 _OVERLAP_MAX = 16
 """Each window is sorted separately if a sample is in at most this many, on average.
@@ -36,10 +36,8 @@ def quantiles(quantile: float, values: Floats, lows: Ints, highs: Ints) -> Float
     counts = highs - lows
     if counts.sum() > _OVERLAP_MAX * (len(values) + len(lows)):
         return _quantiles_by_rank(quantile, values, lows, highs)
-    if 0 < len(lows) * counts.max(initial=0) <= _PADDED_MAX:
-        return _quantiles_by_sorting(quantile, values, lows, counts)
     found = np.empty(len(lows))
-    size_class = np.frexp(counts)[1]
+    size_class = np.frexp(np.maximum(counts, _PADDED_MAX // (len(lows) + 1)))[1]
     for each in np.flatnonzero(np.bincount(size_class)).tolist():
         similar = np.flatnonzero(size_class == each)
         at_once = max(_EXPANDED_MAX >> each, 1)
