@@ -210,11 +210,13 @@ class MessageCounter:
             wanted = MASKED_LINES * rows_read / max(self._extent.rows * self._share, 1)
             rows, weight = _thinned(stratum, cell, wanted / len(batch))
             texts = framed_messages_of(batch.take(rows).line).dictionary_encode()
-            keys, key = dense_ids(_keys_of(cell.take(rows), texts))
+            key = cell.take(rows) * len(texts.dictionary) + texts.indices.to_numpy()
+            keys, key = dense_ids(key)
             weight = np.bincount(key, weight) / self._share
         else:
             texts = batch.fields[_FIELD]
-            keys, counts = np.unique(_keys_of(cell, texts), return_counts=True)
+            key = cell * len(texts.dictionary) + texts.indices.to_numpy()
+            keys, counts = np.unique(key, return_counts=True)
             weight = counts.astype(np.float64)
         shape = len(strata), steps_count, len(texts.dictionary)
         stratum, step, text = np.unravel_index(keys, shape)
@@ -270,11 +272,6 @@ class MessageCounter:
             times = times - (times - start_ns) % width_ns + offsets
             times = times.clip(max=end_ns - 1)
         return (times - self._steps.first_ns) // self._steps.step_ns
-
-
-def _keys_of(cell: Rows, texts: "pa.DictionaryArray") -> Rows:
-    keys: Rows = cell * len(texts.dictionary) + texts.indices.to_numpy()
-    return keys
 
 
 def _levels_of(batch: EntryBatch) -> "tuple[pa.Array, Rows]":
