@@ -29,8 +29,6 @@ from loki_py.distributor.sender import Origin
 from loki_py.errors import AccessDenied, NotReady, RequestRejected
 from loki_py.model.tenants import TENANT_BYTES_MAX
 
-__all__ = ["ApiContext", "Tenancy"]
-
 REFUSED = {401, 403}
 """Statuses of requests that are refused for lack of rights."""
 

@@ -25,7 +25,7 @@ from loki_py.api.auth.tenants import only_value, parse_tenants
 from loki_py.api.dependencies import Lake, TheStatus
 from loki_py.api.http.pages import page_of
 from loki_py.api.http.requests import LokiRequest
-from loki_py.api.http.responses import EncodedResponse, json_response
+from loki_py.api.http.responses import EncodedResponse, data_response, json_response
 from loki_py.api.route import LokiRoute
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.time_units import NS_PER_S
@@ -106,7 +106,7 @@ async def readable_tenants(
         found = {one for one in found if principal.restrictions_on("read", one) == ()}
     elif found and (header := only_value(request.scope["headers"], b"x-scope-orgid")):
         found &= {*parse_tenants(header)}  # a proxy may have set it
-    return json_response({"status": "success", "data": sorted(found)})
+    return data_response(sorted(found))
 
 
 @router.get("/login", status_code=303)

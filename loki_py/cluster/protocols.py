@@ -303,7 +303,7 @@ class LocalCopies(Protocol):
         """Flush the tenant's entries in [start, end) and delete their local copies.
 
         Returns True once all entries acknowledged before the first call with this
-        token are in packs, and in no head, WAL segment, block file or local pattern.
+        token are in packs, and in no head, WAL segment or block file.
         Call again with the same token if it returns False: an ingester is down, or
         queriers may not have seen its flush yet.
         """

@@ -3,15 +3,11 @@
 from typing import Annotated, Self
 from urllib.parse import urlsplit
 
-from pydantic import BeforeValidator, model_validator
+from pydantic import model_validator
 
-from loki_py.config.sections import Port, Secret, Section
+from loki_py.config.sections import ONE_OR_MANY, Port, Secret, Section
 
 _SCHEMES = {"http", "https", "clickhouse", "chdb"}
-
-
-def _listed(value: object) -> object:
-    return [value] if isinstance(value, str) else value
 
 
 class LakeConfig(Section):
@@ -25,7 +21,7 @@ class LakeConfig(Section):
     """
 
     enabled: bool = False
-    clickhouse: Annotated[tuple[Secret, ...], BeforeValidator(_listed)] = ()
+    clickhouse: Annotated[tuple[Secret, ...], ONE_OR_MANY] = ()
     flight_listen_port: Port = 0
 
     @model_validator(mode="after")

@@ -66,6 +66,7 @@ def _split_commas(value: object) -> object:
 StringList = Annotated[tuple[str, ...], BeforeValidator(_split_commas)]
 """A list, or a comma-separated string."""
 
+ONE_OR_MANY = BeforeValidator(lambda v: [v] if isinstance(v, str) else v)
 HIDDEN = PlainSerializer(lambda value: "<secret>" if value else "")
 Secret = Annotated[SecretStr, HIDDEN]
 

@@ -7,7 +7,6 @@ from typing import Annotated, Literal, Self
 from urllib.parse import urlsplit
 
 from pydantic import (
-    BeforeValidator,
     Field,
     SecretStr,
     TypeAdapter,
@@ -20,6 +19,7 @@ from loki_py.base.time_units import HOUR_NS, MINUTE_NS, NS_PER_S
 from loki_py.config.redaction import kind_of
 from loki_py.config.sections import (
     HIDDEN,
+    ONE_OR_MANY,
     DurationNs,
     PositiveNs,
     Secret,
@@ -100,13 +100,7 @@ class TokenConfig(RightsConfig):
         return self
 
 
-def _as_list(given: object) -> object:
-    return [given] if isinstance(given, str) else given
-
-
-_ClaimValues = Annotated[
-    tuple[str, ...], BeforeValidator(_as_list), Field(min_length=1)
-]
+_ClaimValues = Annotated[tuple[str, ...], ONE_OR_MANY, Field(min_length=1)]
 
 
 class RoleConfig(RightsConfig):

@@ -9,7 +9,6 @@ from collections.abc import (
     AsyncIterator,
     Awaitable,
     Callable,
-    Coroutine,
     Mapping,
     Sequence,
 )
@@ -22,6 +21,7 @@ from typing import Any, NamedTuple, TypeAlias, TypeVar
 from prometheus_client import CollectorRegistry
 
 from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.tasks import all_of
 from loki_py.base.time_units import NS_PER_S
 from loki_py.cluster.protocols import EntrySource, WithWarnings, warnings_of
 from loki_py.config.limits import Overrides
@@ -428,7 +428,7 @@ class Querier:
         while True:  # see `Refresh.accepts`
             plan, leaves = self._plan(query, context.tenant, refresh)
             select = partial(self._sources.select, context.tenant)
-            found = await _all_of([select(leaf.scan) for leaf in leaves])
+            found = await all_of([select(leaf.scan) for leaf in leaves])
             if not refresh or refresh.accepts(plan, [each.version for each in found]):
                 break
         results = []
@@ -439,7 +439,7 @@ class Querier:
         # Finishing on the thread of the only leaf saves a change of threads.
         then = finish if len(leaves) == 1 and not query.shared else None
         scan = partial(self._scan, context, then=then)
-        outcomes = await _all_of([*map(scan, leaves, found)])
+        outcomes = await all_of([*map(scan, leaves, found)])
         if results:
             return results[0], outcomes
         is_small = (
@@ -479,18 +479,6 @@ class Querier:
             for number, leaf in enumerate(planned)
             if number not in known and not query.is_too_old
         ]
-
-
-async def _all_of(calls: Sequence[Coroutine[Any, Any, T]]) -> list[T]:
-    """Await all calls; the first that fails cancels the others."""
-    if len(calls) == 1:
-        return [await calls[0]]
-    try:
-        async with asyncio.TaskGroup() as group:
-            tasks = [*map(group.create_task, calls)]
-    except BaseExceptionGroup as failures:
-        raise failures.exceptions[0] from None
-    return [task.result() for task in tasks]
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,7 +12,6 @@ from functools import partial
 from typing import TypeAlias
 
 from loki_py.base.runtime.clock import Clock
-from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import in_own_thread, report_failure
 from loki_py.base.time_units import MINUTE_NS, NS_PER_S
 from loki_py.config.ruler_schema import RulerConfig
@@ -50,8 +49,6 @@ it."""
 
 TEMPLATES_NS_MAX = MINUTE_NS
 """The time after which a rule's templates may start no more queries."""
-
-_log = logger_of("ruler")
 
 RunQuery: TypeAlias = Callable[[str, str, int], Awaitable[Data]]
 """Runs an instant query, given tenant, query and timestamp. Raises: LokiError."""

@@ -1,6 +1,6 @@
 """Routes that say whether the store works, and which pushes it has refused."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from functools import cache
 from typing import Annotated, Any
 
@@ -9,8 +9,7 @@ from fastapi import APIRouter, Query
 from loki_py.api.dependencies import Tenant, TheStatus
 from loki_py.api.http.parameters import parse_duration
 from loki_py.api.http.requests import LokiRequest
-from loki_py.api.http.responses import EncodedResponse, json_response
-from loki_py.api.query.encode import with_warnings
+from loki_py.api.http.responses import EncodedResponse, data_response, json_response
 from loki_py.api.route import ActionRoute, LokiRoute
 from loki_py.cluster.protocols import WithWarnings
 from loki_py.config.limits import Limits
@@ -59,7 +58,7 @@ async def release_streams(
     """Stop counting the tenant's idle streams against its limit; no line is removed."""
     idle_ns = parse_duration(idle or "1m")
     count, warnings = await service.release_streams(tenant, idle_ns=idle_ns)
-    return _response({"released": count}, warnings)
+    return data_response({"released": count}, warnings)
 
 
 def _refusals_response(
@@ -76,7 +75,7 @@ def _refusals_response(
         rows.append(
             {**_row_of(each), "setting": setting, "limit": value, "remedy": advice}
         )
-    return _response(rows, warnings)
+    return data_response(rows, warnings)
 
 
 def _row_of(refusal: Refusal) -> Mapping[str, Any]:
@@ -99,7 +98,3 @@ def _row_of(refusal: Refusal) -> Mapping[str, Any]:
         "senders": senders,
         "detail": refusal.detail,
     }
-
-
-def _response(data: object, warnings: Sequence[str]) -> EncodedResponse:
-    return json_response(with_warnings({"status": "success", "data": data}, warnings))

@@ -9,7 +9,7 @@ from typing import Any
 from starlette.responses import Response
 
 from loki_py.api.http.errors import TEXT_HEADERS, Failure
-from loki_py.api.query.encode import encode_json, encode_result
+from loki_py.api.query.encode import encode_json, encode_result, with_warnings
 from loki_py.model.batch import total_bytes_of
 from loki_py.model.results import Data, Matrix, Streams, Vector
 
@@ -60,6 +60,11 @@ class EncodedResponse(Response):
 
 def json_response(value: Any, status_code: int = 200) -> EncodedResponse:
     return EncodedResponse(encode_json(value), status_code)
+
+
+def data_response(data: object, warnings: Sequence[str] = ()) -> EncodedResponse:
+    """Return a success in Loki's envelope."""
+    return json_response(with_warnings({"status": "success", "data": data}, warnings))
 
 
 def response_of(failure: Failure) -> Response:

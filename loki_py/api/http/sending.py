@@ -57,7 +57,7 @@ def in_slices(response: Response, token_watch: TokenWatch) -> Response:
     """Return the response, to be sent in slices if it is long.
 
     Args:
-        token_watch: aborts the response when the caller loses access.
+        token_watch: aborts the response with AccessDenied if the caller loses access.
     """
     batches = response.batches if isinstance(response, EncodedResponse) else None
     if batches is None and len(getattr(response, "body", b"")) <= SLICE_BYTES_MAX:
@@ -66,10 +66,7 @@ def in_slices(response: Response, token_watch: TokenWatch) -> Response:
 
 
 class _SlicedResponse(Response):
-    """Sends a body, then batches; each is produced on a thread of the tenant.
-
-    Raises: AccessDenied once the caller loses access.
-    """
+    """Sends a body, then batches; each is produced on a thread of the tenant."""
 
     def __init__(
         self, whole: Response, batches: Iterator[bytes] | None, token_watch: TokenWatch

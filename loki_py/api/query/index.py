@@ -1,5 +1,6 @@
 """Routes that describe the logs: volumes, statistics, detected fields, patterns."""
 
+import asyncio
 from dataclasses import asdict, replace
 from typing import Annotated, Any, Literal
 
@@ -32,7 +33,7 @@ from loki_py.api.http.parameters import (
 from loki_py.api.http.requests import LokiRequest
 from loki_py.api.http.responses import (
     EncodedResponse,
-    encoded,
+    data_response,
     encoded_result,
     json_response,
 )
@@ -254,14 +255,8 @@ async def select_patterns(
     found = await patterns.select(
         tenant, matchers, start_ns=times.start_ns, end_ns=times.end_ns, step_ns=step_ns
     )
-
-    def encode() -> bytes:
-        shown = [*map(_pattern_of, found.patterns)]
-        response = {"status": "success", "data": shown}
-        return encode_json(with_warnings(response, found.missing))
-
-    points_count = sum(len(each.samples) for each in found.patterns)
-    return EncodedResponse(await encoded(encode, values_count=points_count))
+    shown = await asyncio.to_thread(list, map(_pattern_of, found.patterns))
+    return data_response(shown, found.missing)
 
 
 def _pattern_of(found: Pattern) -> dict[str, Any]:

@@ -1,6 +1,5 @@
 """Routes that analyse a log query: its top values, patterns, changes and traces."""
 
-from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Annotated, Any
@@ -24,8 +23,8 @@ from loki_py.api.http.parameters import (
     parse_time,
 )
 from loki_py.api.http.requests import LokiRequest
-from loki_py.api.http.responses import EncodedResponse, json_response
-from loki_py.api.query.encode import CATEGORIZE_LABELS, with_warnings
+from loki_py.api.http.responses import EncodedResponse, data_response
+from loki_py.api.query.encode import CATEGORIZE_LABELS
 from loki_py.api.route import GET_POST, LokiRoute
 from loki_py.errors import ValidationFailed
 
@@ -87,7 +86,8 @@ async def top_fields(
     """Fields of a log query, with their top values and percentiles."""
     analysis = partial(top_values, name=field, fields_max=field_limit, values_max=limit)
     found = await insights.compute(tenant, analysis, request)
-    return _response(found.warnings, **_sizes_of(*found.samples), fields=found.items)
+    data = {**_sizes_of(*found.samples), "fields": found.items}
+    return data_response(data, found.warnings)
 
 
 @router.api_route("/patterns", methods=GET_POST)
@@ -101,7 +101,8 @@ async def sampled_patterns(
     analysis = partial(top_patterns, patterns_max=limit)
     request = replace(request, counts_messages=True)
     found = await insights.compute(tenant, analysis, request)
-    return _response(found.warnings, **_sizes_of(*found.samples), patterns=found.items)
+    data = {**_sizes_of(*found.samples), "patterns": found.items}
+    return data_response(data, found.warnings)
 
 
 @router.api_route("/changes", methods=GET_POST)
@@ -136,14 +137,14 @@ async def changes(
         {"start": str(each.start_ns), "end": str(each.end_ns), **_sizes_of(each)}
         for each in found.samples
     )
-    return _response(
-        found.warnings,
-        sampled=any(each.is_sampled for each in found.samples),
-        selection=selection,
-        baseline=baseline,
-        changes=[each for each in found.items if each["significant"]],
-        weaker=[each for each in found.items if not each["significant"]],
-    )
+    data = {
+        "sampled": any(each.is_sampled for each in found.samples),
+        "selection": selection,
+        "baseline": baseline,
+        "changes": [each for each in found.items if each["significant"]],
+        "weaker": [each for each in found.items if not each["significant"]],
+    }
+    return data_response(data, found.warnings)
 
 
 @router.api_route("/trace", methods=GET_POST)
@@ -172,7 +173,7 @@ async def trace(
         for time_ns, labels, line, metadata in lines
     ]
     data = {"resultType": "streams", "encodingFlags": [CATEGORIZE_LABELS]}
-    return _response(warnings, **data, result=result)
+    return data_response({**data, "result": result}, warnings)
 
 
 def _sizes_of(sample: Sample) -> dict[str, Any]:
@@ -181,8 +182,3 @@ def _sizes_of(sample: Sample) -> dict[str, Any]:
         "sampleLines": len(sample.lines),
         "sampled": sample.is_sampled,
     }
-
-
-def _response(warnings: Sequence[str], **data: Any) -> EncodedResponse:
-    response = {"status": "success", "data": data}
-    return json_response(with_warnings(response, warnings))

@@ -9,7 +9,7 @@ from starlette.responses import Response
 from loki_py.analysis.saved_views import VIEW_BYTES_MAX, decode_view
 from loki_py.api.dependencies import Tenant, Views
 from loki_py.api.http.requests import LokiRequest
-from loki_py.api.http.responses import EncodedResponse, json_response
+from loki_py.api.http.responses import EncodedResponse, data_response
 from loki_py.api.route import TextRoute
 from loki_py.base.encoding.compression import check_body_bytes
 from loki_py.errors import CorruptData, RequestRejected, ValidationFailed
@@ -31,8 +31,7 @@ _BODY = {"required": True, "content": {"application/json": {"schema": _SCHEMA}}}
 async def saved_views(tenant: Tenant, views: Views) -> EncodedResponse:
     """The tenant's shared views; POST adds or replaces one, DELETE removes one."""
     found = await asyncio.to_thread(views.of, tenant)
-    data = [{"name": view.name, "state": view.state} for view in found]
-    return json_response({"status": "success", "data": data})
+    return data_response([{"name": view.name, "state": view.state} for view in found])
 
 
 @router.post("/views", status_code=204, openapi_extra={"requestBody": _BODY})

@@ -8,8 +8,6 @@ import numpy.typing as npt
 Bytes: TypeAlias = npt.NDArray[np.uint8]
 Words: TypeAlias = npt.NDArray[np.uint64]
 
-WORD_BYTES = 8
-
 MASKS: Words = np.array([(1 << 8 * size) - 1 for size in range(9)], np.uint64)
 """`MASKS[n]` selects the lowest n bytes of a word, which come first in memory."""
 

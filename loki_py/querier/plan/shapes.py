@@ -79,7 +79,7 @@ class ShapeStep:
     Attributes:
         columns: those of the scan, without lines.
         is_relabelled: whether the query sees other labels than the stored ones.
-        searched_strings: for how many a fast search of the lines would look, if any.
+        searched_strings: see `Prefilter.searched_strings`.
         is_needed: see `Scan.needs_shapes`.
     """
 

@@ -3,9 +3,11 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from itertools import chain
 from typing import TypeVar
 
+from loki_py.base.runtime.tasks import all_of
 from loki_py.cluster.protocols import (
     EntrySource,
     InstanceLost,
@@ -125,7 +127,7 @@ class Sources:
         if live.live_from_ns is not None and scan.start_ns >= scan.end_ns:
             return Selected([live], 0, 0, 0)
         calls = [ingester.select(tenant, scan) for ingester in self.ingesters]
-        selections = await self._prepared(tenant, scan.start_ns, _all_of(calls))
+        selections = await self._prepared(tenant, scan.start_ns, all_of(calls))
         covered = frozenset[str]().union(*(each.packs_covered for each in selections))
         stored = await self.store.select(tenant, scan, skip=covered)
         recent = [fragment for each in selections for fragment in each.fragments]
@@ -137,13 +139,9 @@ class Sources:
             version = Version(
                 scan.since, changes, stored.spans, live.tombstones.requests
             )
-
+        sidecars = partial(SidecarReader, self.store.caches)
         return Selected(
-            [
-                replace(
-                    live, recent=recent, packs=stored.fragments, sidecars=self._sidecars
-                )
-            ],
+            [replace(live, recent=recent, packs=stored.fragments, sidecars=sidecars)],
             sum(each.chunks_matched for each in selections) + stored.chunks_matched,
             max(streams, stored.streams_matched),
             stored.line_bytes,
@@ -170,9 +168,6 @@ class Sources:
             if not is_last:
                 self.store.index.refresh_listing()
         raise PackGone(f"one of {len(keys)} packs is not in the index")
-
-    def _sidecars(self) -> SidecarReader:
-        return SidecarReader(self.store.caches)
 
     async def _live(self, tenant: str, scan: Scan) -> tuple[TenantFragments, Scan]:
         """Return what hides entries, and the scan of only what may be visible."""
@@ -234,7 +229,7 @@ class Sources:
             source.series(tenant, matchers, start_ns=start_ns, end_ns=end_ns)
             for source in self.ingesters
         ]
-        found = await _all_of(calls)
+        found = await all_of(calls)
         stored = await self.store.series(
             tenant, matchers, start_ns=start_ns, end_ns=end_ns
         )
@@ -268,7 +263,7 @@ class Sources:
         calls = [
             each.labels(tenant, matchers, name=name, **times) for each in self.ingesters
         ]
-        found = await _all_of(calls)
+        found = await all_of(calls)
         stored = await self.store.labels(tenant, matchers, name=name, **times)
         return WithWarnings(
             [*chain(stored, *(e.value for e in found))], warnings_of(found)
@@ -285,8 +280,3 @@ class Sources:
         async with self._series_slots:
             live = await self.coordinate(tenant, lambda: live_streams(found.tenants[0]))
         return WithWarnings(live, found.gone)
-
-
-async def _all_of(calls: Sequence[Awaitable[T]]) -> Sequence[T]:
-    """Await all calls; a single call is awaited directly, to avoid creating a task."""
-    return [await calls[0]] if len(calls) == 1 else await asyncio.gather(*calls)

@@ -55,19 +55,13 @@ class PackCaches:
     """What a process has decoded of packs and sidecars, by their keys."""
 
     def __init__(self) -> None:
-        self.packs = Lru[Pack](
-            CACHES.scaled(FOOTERS_BYTES_MAX),
-            name="footers",
-            idle_s_max=FOOTER_IDLE_S_MAX,
-        )
-        self.rollups = Lru[RollupTable](
-            CACHES.scaled(ROLLUPS_BYTES_MAX),
-            name="rollups",
-            idle_s_max=FOOTER_IDLE_S_MAX,
-        )
-        self.shapes = Lru[ShapeBlock](
-            CACHES.scaled(SHAPES_BYTES_MAX), name="shapes", idle_s_max=FOOTER_IDLE_S_MAX
-        )
+        self.packs: Lru[Pack] = _cache_of("footers", FOOTERS_BYTES_MAX)
+        self.rollups: Lru[RollupTable] = _cache_of("rollups", ROLLUPS_BYTES_MAX)
+        self.shapes: Lru[ShapeBlock] = _cache_of("shapes", SHAPES_BYTES_MAX)
+
+
+def _cache_of(name: str, bytes_max: int) -> Lru[T]:
+    return Lru(CACHES.scaled(bytes_max), name=name, idle_s_max=FOOTER_IDLE_S_MAX)
 
 
 class CachingReader(ABC):
