@@ -84,7 +84,7 @@ SCANS = 5
 BURST_PUSHES_MAX, BURST_LINES_MAX = 25_000, 1_000_000
 """The most pushes and lines prebuilt for a burst; it ends when they run out."""
 COUNTED_ROUNDS = 10
-"""How often `--calls` repeats an operation; it reports the median."""
+"""How often `--calls` repeats an operation; it reports the smallest count."""
 QUIET_S = 0.3
 """How long `--calls` waits for the work that follows an operation."""
 STARTING_MAX = 4
