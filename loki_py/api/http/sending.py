@@ -91,9 +91,7 @@ class _SlicedResponse(Response):
                 await _send_slice(send, view[first : first + SLICE_BYTES_MAX])
             batches = self._batches
             batch = await asyncio.to_thread(next, batches, None) if batches else None
-        await _send_slice(
-            send, b""
-        )  # waits until the connection has taken the last one
+        await _send_slice(send, b"")  # waits for the last slice
         await send({"type": "http.response.body", "body": b"", "more_body": False})
 
 

@@ -124,12 +124,9 @@ class ShapeStep:
         parses = self.query.parses(replaces_lines=replaces_lines)
         if not (parses or self.query.searches):
             return []
-        may_search = self.searched_strings and not (parses or self.is_needed)
-        if (
-            groups.copy
-            and may_search
-            and _is_search_faster(rows, self.searched_strings)
-        ):
+        strings_count = self.searched_strings
+        may_search = groups.copy and strings_count and not (parses or self.is_needed)
+        if may_search and _is_search_faster(rows, strings_count):
             return []
         detail = footer.shape_details.take(rows.row_group)
         is_shaped = detail >= int(Detail.FIELDS if parses else Detail.WORDS)
