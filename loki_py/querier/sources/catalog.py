@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial
 from itertools import chain
 from typing import TypeVar
 
@@ -139,9 +138,9 @@ class Sources:
             version = Version(
                 scan.since, changes, stored.spans, live.tombstones.requests
             )
-        sidecars = partial(SidecarReader, self.store.caches)
+        packs = stored.fragments
         return Selected(
-            [replace(live, recent=recent, packs=stored.fragments, sidecars=sidecars)],
+            [replace(live, recent=recent, packs=packs, sidecars=self._sidecars)],
             sum(each.chunks_matched for each in selections) + stored.chunks_matched,
             max(streams, stored.streams_matched),
             stored.line_bytes,
@@ -168,6 +167,9 @@ class Sources:
             if not is_last:
                 self.store.index.refresh_listing()
         raise PackGone(f"one of {len(keys)} packs is not in the index")
+
+    def _sidecars(self) -> SidecarReader:
+        return SidecarReader(self.store.caches)
 
     async def _live(self, tenant: str, scan: Scan) -> tuple[TenantFragments, Scan]:
         """Return what hides entries, and the scan of only what may be visible."""
