@@ -256,6 +256,19 @@ def array_of(kind: "pa.DataType", values: npt.NDArray[Any]) -> "pa.Array":
     return pa.Array.from_buffers(kind, len(values), [None, data])
 
 
+def strings_of(text: npt.NDArray[np.uint8], offsets: Rows) -> "pa.LargeStringArray":
+    """Copy the output of a kernel into a column."""
+    buffers = [pa.py_buffer(each.copy()) for each in (offsets, text[: offsets[-1]])]
+    return pa.Array.from_buffers(pa.large_string(), len(offsets) - 1, [None, *buffers])
+
+
+def indices_of(numbers: npt.NDArray[np.signedinteger]) -> "pa.Array":
+    """Return contiguous numbers as one column, without a copy; -1 becomes null."""
+    buffers = map(pa.py_buffer, (np.packbits(numbers >= 0, bitorder="little"), numbers))
+    kind = pa.from_numpy_dtype(numbers.dtype)
+    return pa.Array.from_buffers(kind, numbers.size, [*buffers])
+
+
 def numbers_of(values: "pa.Array", kind: type[np.generic]) -> npt.NDArray[Any]:
     """Return `values.to_numpy()`, several times faster; nulls are not noticed."""
     start, data = values.offset, values.buffers()[1] or b""

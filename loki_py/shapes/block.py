@@ -9,7 +9,7 @@ import pyarrow.compute as pc
 
 from loki_py.base.kernels.sandbox import Output, run
 from loki_py.errors import Undecodable
-from loki_py.model.batch import Rows, array_of
+from loki_py.model.batch import Rows, array_of, strings_of
 from loki_py.shapes.alphabets import MARK
 from loki_py.shapes.encoding import StoredBlock, check
 from loki_py.shapes.masked import NO_SHAPE, in_ranges, starts_of
@@ -140,12 +140,6 @@ def sorted_order(numbers: npt.NDArray[np.integer]) -> Rows:
     """Return a stable `argsort`; NumPy uses a radix sort for small integer types."""
     narrow = numbers.astype(np.min_scalar_type(numbers.max(initial=0)))
     return narrow.argsort(kind="stable")
-
-
-def strings_of(text: npt.NDArray[np.uint8], offsets: Rows) -> "pa.LargeStringArray":
-    """Copy the output of a kernel into a column."""
-    buffers = [pa.py_buffer(each.copy()) for each in (offsets, text[: offsets[-1]])]
-    return pa.Array.from_buffers(pa.large_string(), len(offsets) - 1, [None, *buffers])
 
 
 def _numbered(stored: StoredBlock) -> "tuple[pa.LargeStringArray, Indices]":

@@ -10,9 +10,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from loki_py.base.kernels.sandbox import Output, run
-from loki_py.model.batch import Rows, array_of, buffers_of, value_bytes_of
+from loki_py.model.batch import Rows, array_of, buffers_of, strings_of, value_bytes_of
 from loki_py.shapes.alphabets import CLASS_OF
-from loki_py.shapes.block import MARK_BYTES, strings_of
+from loki_py.shapes.block import MARK_BYTES
 from loki_py.shapes.dictionary import Dictionary
 from loki_py.shapes.masked import Outline
 

@@ -10,8 +10,8 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from loki_py.model.batch import Rows, bytes_of
-from loki_py.shapes.block import sorted_order, strings_of
+from loki_py.model.batch import Rows, bytes_of, strings_of
+from loki_py.shapes.block import sorted_order
 from loki_py.shapes.masked import NO_SHAPE, in_ranges, starts_of
 from loki_py.shaping.masking import Masking
 from loki_py.shaping.names import UNTELLING, rank_of

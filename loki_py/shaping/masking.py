@@ -11,9 +11,8 @@ import numpy.typing as npt
 import pyarrow as pa
 
 from loki_py.base.kernels.sandbox import Output, run
-from loki_py.model.batch import Rows, buffers_of, total_bytes_of
+from loki_py.model.batch import Rows, buffers_of, strings_of, total_bytes_of
 from loki_py.shapes.alphabets import CLASS_OF
-from loki_py.shapes.block import strings_of
 
 KEYS = 1 << 16
 NO_KEYS = np.zeros(0, np.int64)

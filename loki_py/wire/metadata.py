@@ -6,7 +6,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from loki_py.model.batch import METADATA_COLUMNS_MAX, REST_TYPE, Rows
+from loki_py.model.batch import METADATA_COLUMNS_MAX, REST_TYPE, Rows, indices_of
 
 _CELLS_MAX = 1 << 16
 """The maximum number of values (columns times rows) built by one shared `take` call.
@@ -71,10 +71,8 @@ def metadata_columns(
 
 def _taken(values: "pa.LargeStringArray", pair_of: Rows) -> "list[pa.LargeStringArray]":
     """Build one column per row of `pair_of`, which indexes `values`; -1 gives null."""
-    validity = pa.py_buffer(np.packbits(pair_of >= 0, bitorder="little"))
-    buffers = [validity, pa.py_buffer(pair_of)]
-    index = pa.Array.from_buffers(pa.int64(), pair_of.size, buffers)
-    taken, count = pc.call_function("array_take", [values, index]), pair_of.shape[1]
+    taken = pc.call_function("array_take", [values, indices_of(pair_of)])
+    count = pair_of.shape[1]
     if len(pair_of) == 1:
         return [taken]
     # Copy each column, or pickling one would include the buffers of all others.

@@ -12,8 +12,7 @@ import pyarrow as pa
 
 from loki_py.base.kernels.sandbox import Output, run
 from loki_py.logql.exec.frame import true_in, with_nulls
-from loki_py.model.batch import buffers_of
-from loki_py.shapes.block import strings_of
+from loki_py.model.batch import buffers_of, strings_of
 
 WILDCARD = "<_>"
 TEXT_CHARS_MAX = 400

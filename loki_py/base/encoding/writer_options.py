@@ -8,7 +8,7 @@ import pyarrow as pa
 
 PARQUET_OPTIONS = {
     "version": "2.6",  # has timestamps in ns and unsigned integers
-    "data_page_version": "1.0",  # `chunks.pack.page_search` supports no other
+    "data_page_version": "1.0",  # `chunks.pack.pages` supports no other
     "compression": "zstd",
     "use_byte_stream_split": False,
     "use_compliant_nested_type": True,

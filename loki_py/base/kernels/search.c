@@ -1,6 +1,6 @@
 /* Find the lines that contain any of several strings (logql/stages/search.py). Adjacent
  * lines are searched as one string; their offsets are consulted only after a hit. */
-#include "bytes.h"
+#include "thrift.h"
 
 struct terms {
     const u8 *needles; /* each preceded by a size byte */
@@ -146,31 +146,21 @@ struct page_search {
     struct { u32 is_valid, hits_bytes; } *found;
 };
 
-enum { LENGTH_BYTES = 4 };
-
-/* Skip a length-prefixed value; false if it does not end within `size`. */
-static inline bool skip_sized(const u8 *text, u32 size, u32 *at, u32 *length) {
-    __builtin_memcpy(length, text + *at, LENGTH_BYTES);
-    if ((u64)*at + LENGTH_BYTES + *length > size)
-        return false;
-    *at += LENGTH_BYTES + *length;
-    return true;
-}
-
 KERNEL(find_in_pages, struct page_search)(struct page_search *given) {
     struct page_search s = *given;
     u8 *to = s.hits;
     s.found->is_valid = false;
     for (; s.pages--; s.text += s.page++->size) {
-        u32 rows = s.page->values, at = 0, levels_bytes;
-        if (s.is_nullable && !skip_sized(s.text, s.page->size, &at, &levels_bytes))
-            return;
+        struct cursor in = {s.text, s.text, s.text + s.page->size};
+        u32 rows = s.page->values;
+        if (s.is_nullable)
+            sized(&in);
         for (u32 row = 0; row < rows; row++) {
-            s.offset[row] = at;
-            if (!skip_sized(s.text, s.page->size, &at, s.size + row))
-                return;
+            s.offset[row] = position(&in);
+            struct cursor line = sized(&in);
+            s.size[row] = line.end - line.at;
         }
-        if ((s.offset[rows] = at) != s.page->size)
+        if ((s.offset[rows] = position(&in)) != s.page->size)
             return;
         mark_hits((struct lines){s.text + s.offset[0], s.offset, rows, LENGTH_BYTES}, s.terms, s.is_hit);
         for (u32 row = 0; row < rows; row++) {

@@ -4,7 +4,7 @@
 
 #include "bytes.h"
 
-enum { DEPTH_MAX = 16, VARINT_BITS_MAX = 70, LONG_LIST = 15, DOUBLE_BYTES = 8 };
+enum { DEPTH_MAX = 16, VARINT_BITS_MAX = 70, LONG_LIST = 15, DOUBLE_BYTES = 8, LENGTH_BYTES = 4 };
 enum type { STOP, YES, NO, BYTE, I16, I32, I64, DOUBLE, BINARY, LIST, SET, MAP, STRUCT };
 
 /* After an error `at` is beyond `end`, and nothing more is read. */
@@ -37,6 +37,24 @@ static inline u64 varint(struct cursor *in) {
     return 0;
 }
 
+/* Consume and return the next `size` bytes. */
+static inline struct cursor part(struct cursor *in, u64 size) {
+    const u8 *start = in->at;
+    if (has_failed(in) || size > (u32)(in->end - in->at)) {
+        fail(in);
+        return *in;
+    }
+    in->at += size;
+    return (struct cursor){start, start, in->at};
+}
+
+/* Consume and return bytes that follow their length, as a PLAIN string does in a page. */
+static inline struct cursor sized(struct cursor *in) {
+    u32 size;
+    __builtin_memcpy(&size, part(in, LENGTH_BYTES).at, LENGTH_BYTES);
+    return part(in, size);
+}
+
 /* Read an integer that is not negative. */
 static inline u64 natural(struct cursor *in) {
     u64 zigzag = varint(in);
@@ -63,17 +81,12 @@ static inline u64 list(struct cursor *in, enum type *type) {
 static void skip_nested(struct cursor *in, enum type type, u32 depth);
 
 static inline void skip(struct cursor *in, enum type type, u32 depth) {
-    if (type >= I16 && type <= I64) {
+    if (type >= I16 && type <= I64)
         varint(in);
-    } else if (type == BINARY || type == BYTE || type == DOUBLE) {
-        u64 size = type == BINARY ? varint(in) : type == BYTE ? 1 : DOUBLE_BYTES;
-        if (has_failed(in) || size > (u32)(in->end - in->at))
-            fail(in);
-        else
-            in->at += size;
-    } else if (type != YES && type != NO) {
+    else if (type == BINARY || type == BYTE || type == DOUBLE)
+        part(in, type == BINARY ? varint(in) : type == BYTE ? 1 : DOUBLE_BYTES);
+    else if (type != YES && type != NO)
         skip_nested(in, type, depth + 1);
-    }
 }
 
 static void skip_nested(struct cursor *in, enum type type, u32 depth) {

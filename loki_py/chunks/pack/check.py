@@ -6,7 +6,13 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from loki_py.chunks.pack.decoding import FetchedRows, column_names_of, decoded, verified
+from loki_py.chunks.pack.decoding import (
+    FetchedRows,
+    column_names_of,
+    columns_of,
+    decoded,
+    verified,
+)
 from loki_py.chunks.pack.footer import PackFooter
 from loki_py.chunks.pack.page_search import searched_pages
 from loki_py.chunks.pack.rollups import decoded_blocks
@@ -54,14 +60,17 @@ def check_decoding(data: "pa.Buffer", *, footer_bytes: int) -> None:
 
 
 def _check_rows(part: FetchedRows) -> None:
-    """Decode with pyarrow, and compare with what the page search finds in the lines."""
+    """Decode the rows, and compare what pyarrow and our kernels find in them."""
     selection = part.selection
-    texts = ["line", *selection.metadata_columns.values()]
-    rows = decoded([part], {*column_names_of([selection], Columns()), *texts})
+    rows = decoded([part], column_names_of([selection], Columns()))
     if len(rows.batch(Columns())) != selection.rows_stored:
         raise Undecodable(
             f"row group {selection.row_groups[0]} has rows that belong to no chunk"
         )
+    if names := {*selection.metadata_columns.values()}:
+        for name, stored in columns_of(*verified([part], names)).items():
+            if not rows.column(name).equals(stored.cast(pa.large_string())):
+                raise Undecodable(f"column {name}: two decoders find different values")
     excerpt, data = verified([part], ["line"])
     hits = searched_pages(excerpt, data, rows.rows.numbers, _SPACE)
     if hits is not None:

@@ -6,6 +6,7 @@ cost per table exceeds the cost of decoding a small service's rows in one pack.
 """
 
 from collections.abc import Collection, Hashable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from itertools import pairwise
 from typing import NamedTuple
@@ -15,6 +16,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from loki_py.chunks.pack.byte_ranges import Fetched, PackRead
+from loki_py.chunks.pack.pages import UnsupportedPages, coded_of
 from loki_py.chunks.pack.parquet_footer import Excerpt
 from loki_py.chunks.pack.row_selection import RowSelection, select_rows
 from loki_py.chunks.pack.schema import NANOS_PER_TICK, REST
@@ -22,6 +24,9 @@ from loki_py.chunks.pack.selection import PackSelection
 from loki_py.errors import Undecodable
 from loki_py.model.batch import REST_TYPE, EntryBatch, Rows, Timestamps, joined_arrays
 from loki_py.scan.spec import Columns
+
+CHUNKS_MIN = 4
+"""pyarrow decodes fewer column chunks of metadata faster than `coded_of` does."""
 
 _TEXT_TYPE = pa.large_string()
 
@@ -84,13 +89,15 @@ class Decoded:
     """
 
     selections: Sequence[PackSelection]
-    table: "pa.Table"
+    table: Mapping[str, "pa.Array"]
     ends: Sequence[int]
     timestamp_ns: Timestamps
     rows: RowSelection
 
     @classmethod
-    def of(cls, selections: Sequence[PackSelection], table: "pa.Table") -> "Decoded":
+    def of(
+        cls, selections: Sequence[PackSelection], table: Mapping[str, "pa.Array"]
+    ) -> "Decoded":
         row_first, ends = [], [0]
         for each in selections:
             _, skipped = _sizes_and_skipped(each)
@@ -98,14 +105,14 @@ class Decoded:
             row_first.append(each.row_first - skipped[group] + ends[-1])
             ends.append(ends[-1] + each.rows_stored)
         first = selections[0]
-        if "timestamp" not in table.column_names:
+        if "timestamp" not in table:
             times = np.full(ends[-1], first.min_ns)  # treat all rows as in range
         else:
-            times = _whole(table["timestamp"]).view(pa.int64()).to_numpy()
-        if "nanos" in table.column_names:  # version 1 has ns in `timestamp`
+            times = table["timestamp"].view(pa.int64()).to_numpy()
+        if "nanos" in table:  # version 1 has ns in `timestamp`
             # The product may overflow int64, but the sum then wraps back into range.
             times = times * NANOS_PER_TICK
-            times += _whole(table["nanos"]).to_numpy()
+            times += table["nanos"].to_numpy()
         rows = select_rows(
             joined_arrays([each.stream for each in selections]),
             joined_arrays(row_first),
@@ -136,7 +143,7 @@ class Decoded:
 
     def column(self, name: str, kind: "pa.DataType" = _TEXT_TYPE) -> "pa.Array":
         """Return the wanted rows of a column."""
-        values = self.rows.of_column(_whole(self.table[name]))
+        values = self.rows.of_column(self.table[name])
         return values if values.type == kind else values.cast(kind)
 
     def batch(self, columns: Columns) -> EntryBatch:
@@ -157,7 +164,7 @@ class Decoded:
         )
 
     def _unless_null(self, name: str) -> "pa.Array | None":
-        if self.table[name].null_count == len(self.table):
+        if self.table[name].null_count == self.ends[-1]:
             return None
         values = self.column(name, REST_TYPE if name == REST else _TEXT_TYPE)
         return None if values.null_count == len(values) else values
@@ -194,9 +201,14 @@ def decoded(parts: Sequence[FetchedRows], names: Collection[str]) -> Decoded:
     Raises: CorruptData.
     """
     selections = [part.selection for part in parts]
-    if not names:
-        return Decoded.of(selections, pa.table({}))
-    return Decoded.of(selections, _table_of(*verified(parts, {*names})))
+    columns: dict[str, pa.Array] = {}
+    texts = {*names}.intersection(selections[0].metadata_columns.values())
+    if len(texts) * sum(len(each.row_groups) for each in selections) >= CHUNKS_MIN:
+        with suppress(UnsupportedPages):
+            columns = coded_of(*verified(parts, texts))
+    if others := {*names} - columns.keys():
+        columns |= columns_of(*verified(parts, others))
+    return Decoded.of(selections, columns)
 
 
 def _excerpt_of(selection: PackSelection, names: Collection[str]) -> Excerpt:
@@ -214,16 +226,16 @@ def verified(
     return Excerpt.joined(excerpts), data
 
 
-def _table_of(excerpt: Excerpt, data: Sequence["pa.Buffer"]) -> "pa.Table":
+def columns_of(excerpt: Excerpt, data: Sequence["pa.Buffer"]) -> dict[str, "pa.Array"]:
+    """Decode an excerpt with pyarrow."""
     try:
         parquet = pq.ParquetFile(
             excerpt.file_of(data), pre_buffer=False, binary_type=pa.large_binary()
         )
-        return parquet.read(use_threads=False)
+        table = parquet.read(use_threads=False)
     except (pa.ArrowException, OSError) as error:
         raise Undecodable(f"{excerpt}: {error}") from error
-
-
-def _whole(column: "pa.ChunkedArray") -> "pa.Array":
-    """Return the column as one array, without copying if it is one already."""
-    return column.chunk(0) if column.num_chunks == 1 else column.combine_chunks()
+    return {
+        name: column.chunk(0) if column.num_chunks == 1 else column.combine_chunks()
+        for name, column in zip(table.column_names, table.columns, strict=True)
+    }

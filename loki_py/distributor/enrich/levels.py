@@ -12,7 +12,7 @@ import pyarrow as pa
 from loki_py.base.kernels.sandbox import Output, run
 from loki_py.config.limits import Limits
 from loki_py.distributor.enrich import level_words as words
-from loki_py.model.batch import buffers_of
+from loki_py.model.batch import buffers_of, strings_of
 
 _WORD_BYTES_MAX = 255
 """The maximum length of a level field's name; longer names are ignored."""
@@ -90,8 +90,7 @@ class LevelDetector:
             Output(np.uint8, size_bytes),
             Output(np.int64, count + 1),
         )
-        copies = map(pa.py_buffer, (starts.copy(), names[: starts[-1]].copy()))
-        return pa.Array.from_buffers(pa.large_string(), count, [None, *copies])
+        return strings_of(names, starts)
 
 
 def detector_of(limits: Limits) -> LevelDetector:

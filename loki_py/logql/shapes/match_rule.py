@@ -32,9 +32,8 @@ import polars as pl
 
 from loki_py.base.kernels.sandbox import Output
 from loki_py.logql.shapes.automata import POSITIONS_MAX, Automaton
-from loki_py.model.batch import value_bytes_of
+from loki_py.model.batch import strings_of, value_bytes_of
 from loki_py.shapes.alphabets import WORD_CLASSES
-from loki_py.shapes.block import strings_of
 from loki_py.shapes.texts import Doubts, Shapes
 
 _SET_BYTES = POSITIONS_MAX // 8

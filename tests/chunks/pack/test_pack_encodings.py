@@ -11,10 +11,12 @@ from fakes.rigs.pack_files import opened, sorted_batch, written
 
 from loki_py.chunks.pack import check as pack_check
 from loki_py.chunks.pack import columns as pack_columns
+from loki_py.chunks.pack import decoding
 from loki_py.chunks.pack.byte_ranges import SparseFile
 from loki_py.chunks.pack.check import check_decoding
 from loki_py.chunks.pack.decoding import FetchedRows
 from loki_py.chunks.pack.page_search import searched_pages
+from loki_py.chunks.pack.pages import coded_of
 from loki_py.chunks.pack.reader import row_read
 from loki_py.chunks.pack.scan import scanned
 from loki_py.chunks.pack.writer import _CheckedSink
@@ -162,4 +164,18 @@ def test_decoding_check_fails_if_page_search_and_pyarrow_disagree(monkeypatch):
     monkeypatch.setattr(pack_check, "searched_pages", wrong)
 
     with pytest.raises(Undecodable, match="two decoders"):
+        check(opened(written(batch_with(0))[0]))
+
+
+def test_decoding_check_fails_if_the_decoders_of_metadata_disagree(monkeypatch):
+    """This also shows that the kernel accepts the pages that we write."""
+
+    def wrong(*arguments):
+        found = coded_of(*arguments)
+        return found | {"area": found["id"]}
+
+    monkeypatch.setattr(decoding, "CHUNKS_MIN", 1)
+    monkeypatch.setattr(decoding, "coded_of", wrong)
+
+    with pytest.raises(Undecodable, match="column area: two decoders"):
         check(opened(written(batch_with(0))[0]))
