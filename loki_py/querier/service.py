@@ -28,7 +28,7 @@ from loki_py.config.limits import Overrides
 from loki_py.errors import DataUnreadable, QueryTimeout
 from loki_py.logql import ast
 from loki_py.logql.parser import parse
-from loki_py.logql.plan import Leaf, LogPlan, MetricPlan, Plan
+from loki_py.logql.plan import Leaf, MetricPlan, Plan
 from loki_py.logql.query_spec import LeafSpec, QuerySpec
 from loki_py.logql.traits import differences_from_loki, is_repeatable
 from loki_py.model.label_policy import LabelPolicy
@@ -448,8 +448,7 @@ class Querier:
         is_complete = not (query.is_too_old or any(each.gone for each in found))
         if query.shared and is_small and is_complete and isinstance(plan, MetricPlan):
             plan = query.shared.remember(plan)
-        is_quick = isinstance(plan, LogPlan) and plan.leaf.evaluator.finishes_quickly
-        if is_small or (is_quick and not (refresh and refresh.is_narrowed)):
+        if is_small:
             finish()
         else:
             await self.executor.call(finish)

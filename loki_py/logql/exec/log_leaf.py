@@ -54,13 +54,6 @@ from loki_py.scan.spec import Columns
 _SLACK = 8
 """The multiple of the query's limit above which buffered rows are trimmed."""
 
-QUICK_ROWS_MAX = 1_000
-QUICK_BYTES_MAX = 1 << 20
-"""The maximum rows and bytes of a result that is built without a pool thread.
-
-Such a result takes about a millisecond, if its only metadata is the log level.
-"""
-
 _STREAMS_UNUSED_MAX = 16
 """The stream count up to which removing unused streams costs more than it saves."""
 
@@ -164,21 +157,6 @@ class LogEvaluator:
     def held_bytes(self) -> int:
         """Twice the bytes of the buffered rows, because the result copies them."""
         return 2 * self._held_bytes
-
-    @property
-    def finishes_quickly(self) -> bool:
-        """Whether `finish` has so little to do that a thread would cost more."""
-        is_small = (
-            self._held_rows <= QUICK_ROWS_MAX and self._held_bytes <= QUICK_BYTES_MAX
-        )
-        return not self._held or (
-            is_small
-            and self._whole.is_empty
-            and sum(batch.total_line_bytes() for batch in self._held) <= QUICK_BYTES_MAX
-            and all(
-                len(b.metadata) <= 1 and b.metadata_rest is None for b in self._held
-            )
-        )
 
     def bytes_of(self, partial: LogPartial) -> int:
         """Return the memory size of a partial result, in bytes."""
