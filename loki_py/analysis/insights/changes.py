@@ -14,7 +14,7 @@ from loki_py.analysis.insights.conditions import Condition, filter_of
 from loki_py.analysis.insights.evidence import Evidence
 from loki_py.analysis.insights.features import Features, features_of
 from loki_py.analysis.insights.findings import Finding, Grouping
-from loki_py.analysis.insights.sample import Sample, example_of, services_of
+from loki_py.analysis.insights.sample import Sample, example_of, services_by
 from loki_py.logql.exec.frame import Mask, Rows, true_in
 
 ERRORS_PER_TURN = 5
@@ -153,7 +153,9 @@ class _Report:
             "exact": change.is_exact,
             "lastSeen": str(times_ns.max()),
             "score": round(change.score, 1),
-            "services": services_of(self._excess_by_service(change, rows)),
+            "services": services_by(self._excess_by_service(change, rows), pl.lit(0))[
+                0
+            ],
             "example": example_of(_telling_first(lines, finding.is_own)),
             "filter": filter_of(*change.conditions),
             "exclude": filter_of(*change.conditions, negated=True),

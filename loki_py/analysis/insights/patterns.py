@@ -7,7 +7,7 @@ import polars as pl
 
 from loki_py.analysis.insights.conditions import Condition, filter_of
 from loki_py.analysis.insights.error_texts import error_patterns_of
-from loki_py.analysis.insights.sample import Sample, example_of, services_of
+from loki_py.analysis.insights.sample import Sample, example_of, services_by
 from loki_py.analysis.patterns.counts import NO_COUNTS, whole_counts
 from loki_py.analysis.patterns.messages import masked, messages_of
 from loki_py.analysis.patterns.templates import grouped
@@ -36,9 +36,11 @@ def top_patterns(sample: Sample, *, patterns_max: int) -> list[dict[str, Any]]:
     top = sums.sort("weight", "template", descending=[True, False]).head(patterns_max)
     shown = lines.join(top, "template", "semi", maintain_order="left")
     lines_of = shown.partition_by("template", as_dict=True)
+    services = services_by(shown, pl.col("template"))
+    condition_of = errors.exclusive_condition_of
     return [
-        _described(sample, errors.exclusive_condition_of(template), lines_of[template,])
-        for template in top["template"]
+        _described(sample, condition_of(each), lines_of[each,], services[each])
+        for each in top["template"]
     ]
 
 
@@ -69,7 +71,7 @@ def _with_counts(lines: pl.DataFrame, counts: pl.DataFrame) -> pl.DataFrame:
 
 
 def _described(
-    sample: Sample, condition: Condition, lines: pl.DataFrame
+    sample: Sample, condition: Condition, lines: pl.DataFrame, services: list[str]
 ) -> dict[str, Any]:
     checkpoint()
     weights = lines["weight"].to_numpy()
@@ -80,7 +82,7 @@ def _described(
         "lines": int(counts.sum()),
         "share": float(weights.sum()) / sample.total,
         "level": levels[0] if len(levels) == 1 else "",
-        "services": services_of(lines),
+        "services": services,
         "example": example_of(lines["line"].fill_null(condition.value).to_frame()),
         "counts": counts.tolist(),
         "filter": filter_of(condition),

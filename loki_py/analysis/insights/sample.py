@@ -3,8 +3,10 @@
 Each line gets the parser that fits it, so JSON and logfmt services can be in one query.
 """
 
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from typing import Any
 
 import numpy as np
 import polars as pl
@@ -127,11 +129,12 @@ def sample_of(
     return Sample(start_ns, end_ns, lines.fill_null(""), found, shares, counts)
 
 
-def services_of(lines: pl.DataFrame) -> list[str]:
-    """Return the services that account for the most of the given lines."""
-    sums = lines.lazy().filter(pl.col("service") != "").group_by("service")
+def services_by(lines: pl.DataFrame, key: pl.Expr) -> dict[Any, list[str]]:
+    """Return for each key the services that account for the most of its lines."""
+    sums = lines.lazy().filter(pl.col("service") != "").group_by("service", key=key)
     ranked = sums.agg(pl.sum("weight")).sort(-pl.col("weight"), "service")
-    return ranked.collect()["service"].head(SERVICES_MAX).to_list()
+    tops = ranked.group_by("key").agg(pl.col("service").head(SERVICES_MAX))
+    return defaultdict(list, tops.collect().iter_rows())
 
 
 def example_of(lines: pl.DataFrame) -> str:
