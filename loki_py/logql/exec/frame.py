@@ -273,14 +273,15 @@ class Frame:
 
 
 NULL = pl.Series([None], dtype=pl.String)
-_EMPTY = pl.Series([""])
+EMPTY = pl.Series([""])
+AS_VIEWS = pl.CompatLevel.newest()  # Arrow gets strings without a copy
 
 
 def present_in(values: pl.Series) -> Mask:
     if not values.null_count():
         return np.ones(len(values), np.bool_)
     # Six times as fast as Polars' `is_not_null`, which builds a query plan per call.
-    return ~null_mask_of(values.to_arrow(compat_level=pl.CompatLevel.newest()))
+    return ~null_mask_of(values.to_arrow(compat_level=AS_VIEWS))
 
 
 def true_in(results: pl.Series) -> Mask:
@@ -294,7 +295,7 @@ def true_in(results: pl.Series) -> Mask:
 
 def or_empty(values: pl.Series) -> pl.Series:
     """Return the values with "" for null, several times as fast as `fill_null`."""
-    return _over(values, _EMPTY) if values.null_count() else values
+    return _over(values, EMPTY) if values.null_count() else values
 
 
 def _over(upper: pl.Series, lower: pl.Series) -> pl.Series:
@@ -345,7 +346,7 @@ def frame_of(
         if at is not None:
             values = values[at]
         if has_empty(column):
-            values = with_nulls(values, true_in(values == ""))
+            values = with_nulls(values, true_in(values == EMPTY))
         taken = frame.stream_has(name)
         if taken is None or not taken.any():
             _add_metadata(frame, name, values, metadata_wanted)

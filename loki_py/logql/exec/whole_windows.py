@@ -20,7 +20,7 @@ _PADDED_MAX = 1 << 15
 _OVERLAP_MAX = 16
 """Each window is sorted separately if a sample is in at most this many, on average.
 
-If windows overlap more, `_quantiles_by_rank` is used, which sorts all samples once.
+If windows overlap more, `_by_rank` is used, which sorts all samples once.
 """
 
 _EXTRAPOLATION = 1.1
@@ -34,60 +34,62 @@ def quantiles(quantile: float, values: Floats, lows: Ints, highs: Ints) -> Float
     if quantile < 0 or quantile > 1:
         return np.full(len(lows), -np.inf if quantile < 0 else np.inf)
     counts = highs - lows
-    if counts.sum() > _OVERLAP_MAX * (len(values) + len(lows)):
-        return _quantiles_by_rank(quantile, values, lows, highs)
-    found = np.empty(len(lows))
+    rank = quantile * (counts - 1)
+    lower = rank.astype(np.int64)
+    places = np.array([lower, np.minimum(lower + 1, counts - 1)])
+    overlap_much = counts.sum() > _OVERLAP_MAX * (len(values) + len(lows))
+    at_places = _by_rank if overlap_much else _by_sorting
+    (below, above), weight = at_places(values, lows, counts, places), rank - lower
+    with np.errstate(invalid="ignore"):  # Inf times a weight of 0 would warn
+        result: Floats = below * (1 - weight) + above * weight
+    # Rounding must not move the quantile of equal values.
+    return np.where((below == above) & np.isfinite(below), below, result)
+
+
+def _by_sorting(values: Floats, lows: Ints, counts: Ints, places: Ints) -> Floats:
+    """Return the values at some places in the sorted order of each window.
+
+    Windows of similar sizes are sorted together, as the rows of a matrix.
+
+    Args:
+        places: has a column for each window, as the result has.
+    """
+    found = np.empty(places.shape)
     size_class = np.frexp(np.maximum(counts, _PADDED_MAX // (len(lows) + 1)))[1]
-    for each in np.flatnonzero(np.bincount(size_class)).tolist():
-        similar = np.flatnonzero(size_class == each)
+    for each in np.bincount(size_class).nonzero()[0].tolist():
+        [similar] = (size_class == each).nonzero()
         at_once = max(_EXPANDED_MAX >> each, 1)
         for start in range(0, len(similar), at_once):
             checkpoint()
             some = similar[start : start + at_once]
-            found[some] = _quantiles_by_sorting(
-                quantile, values, lows[some], counts[some]
-            )
+            columns = np.arange(counts[some].max())
+            table = values.take(lows[some, None] + columns, mode="clip")
+            table[columns >= counts[some, None]] = np.inf
+            nans = np.isnan(table).sum(axis=1)
+            table.sort()
+            # NaN must rank lowest but was sorted last; negative indices wrap to it.
+            found[:, some] = table[np.arange(len(some)), places[:, some] - nans]
     return found
 
 
-def _quantiles_by_sorting(
-    quantile: float, values: Floats, lows: Ints, counts: Ints
-) -> Floats:
-    """Return the quantiles of similarly sized windows, sorting each as a matrix row."""
-    columns, rows = np.arange(counts.max()), np.arange(len(lows))
-    table = values.take(lows[:, None] + columns, mode="clip")
-    table[columns >= counts[:, None]] = np.inf
-    nans = np.isnan(table).sum(axis=1)
-    table.sort()
-    lower, upper, weight = _places(quantile, counts)
-    # NaN must rank lowest but was sorted last; negative indices wrap around to it.
-    return _between(table[rows, lower - nans], table[rows, upper - nans], weight)
-
-
-def _quantiles_by_rank(
-    quantile: float, values: Floats, lows: Ints, highs: Ints
-) -> Floats:
-    """Return the quantile of each window; fast also if windows overlap a lot."""
-    counts = highs - lows
-    lower, upper, weight = _places(quantile, counts)
+def _by_rank(values: Floats, lows: Ints, counts: Ints, places: Ints) -> Floats:
+    """Like `_by_sorting`, but fast also if windows overlap a lot."""
     # NaN sorts first.
     order = np.roll(np.argsort(values, kind="stable"), np.isnan(values).sum())
     rank = np.empty(len(values), np.int64)
     rank[order] = np.arange(len(values))
-    places = np.concatenate((lower, upper))
-    chosen = _chosen(rank, np.tile(lows, 2), np.tile(highs, 2), places)
-    below, above = np.split(values[order[chosen]], 2)
-    return _between(below, above, weight)
+    found: Floats = values[order[_chosen(rank, lows, lows + counts, places)]]
+    return found
 
 
 def _chosen(rank: Ints, lows: Ints, highs: Ints, places: Ints) -> Ints:
-    """Return the k-th smallest rank of each run, where `places` has each run's k.
+    """Return the k-th smallest rank of each run, for each k in its column of `places`.
 
     A rank is a sample's position in sorted order; a run is `rank[low:high]`.
     This is a wavelet matrix: ranks are partitioned by one bit at a time, highest
     first, for all runs at once. It takes O((samples + runs) log samples).
     """
-    chosen = np.zeros(len(places), np.int64)
+    chosen = np.zeros(places.shape, np.int64)
     for bit in range(max(len(rank) - 1, 1).bit_length() - 1, -1, -1):
         is_set = (rank >> bit & 1).astype(np.bool_)
         before = np.concatenate(([0], np.cumsum(~is_set)))
@@ -99,23 +101,6 @@ def _chosen(rank: Ints, lows: Ints, highs: Ints, places: Ints) -> Ints:
         chosen |= is_high.astype(np.int64) << bit
         rank = np.concatenate((rank[~is_set], rank[is_set]))
     return chosen
-
-
-def _places(quantile: float, counts: Ints) -> tuple[Ints, Ints, Floats]:
-    """Return the positions in sorted order just below and above a quantile.
-
-    The third result is the weight of the upper value when interpolating between them.
-    """
-    rank = quantile * (counts - 1)
-    lower = np.floor(rank).astype(np.int64)
-    return lower, np.minimum(lower + 1, counts - 1), rank - lower
-
-
-def _between(below: Floats, above: Floats, weight: Floats) -> Floats:
-    with np.errstate(invalid="ignore"):  # Inf times a weight of 0 would warn
-        result = below * (1 - weight) + above * weight
-    # Rounding must not move the quantile of equal values.
-    return np.where((below == above) & np.isfinite(below), below, result)
 
 
 def distinct_counts(values: Ints, lows: Ints, highs: Ints) -> Floats:

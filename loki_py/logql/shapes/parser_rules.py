@@ -17,6 +17,7 @@ import numpy as np
 import polars as pl
 import pyarrow as pa
 
+from loki_py.logql.exec.frame import AS_VIEWS
 from loki_py.logql.patterns import Capture, PatternPart
 from loki_py.logql.shapes.automata import literal_automaton
 from loki_py.logql.shapes.match_rule import samples_of
@@ -177,7 +178,7 @@ def pattern_reading(
 
 def as_arrow(values: pl.Series) -> "pa.LargeStringArray":
     """Return a column for kernels; Polars' own conversion leaves bytes under nulls."""
-    views = values.rechunk().to_arrow(compat_level=pl.CompatLevel.newest())
+    views = values.rechunk().to_arrow(compat_level=AS_VIEWS)
     return views.cast(pa.large_string())
 
 

@@ -13,7 +13,7 @@ import polars as pl
 
 from loki_py.base.encoding.string_views import views_of
 from loki_py.base.kernels.sandbox import Output, run
-from loki_py.logql.exec.frame import Mask, present_in, true_in
+from loki_py.logql.exec.frame import AS_VIEWS, Mask, present_in, true_in
 from loki_py.logql.literals import (
     NS_PER,
     SIZE_UNITS,
@@ -118,7 +118,7 @@ def scaled_numbers(
 
     Return the values, and a mask of the strings that the kernel could parse.
     """
-    column = strings.rechunk().to_arrow(compat_level=pl.CompatLevel.newest())
+    column = strings.rechunk().to_arrow(compat_level=AS_VIEWS)
     names = np.array([unit.encode() for unit in units], "S8").view(np.uint64)
     (values,) = run(
         "scale_numbers",

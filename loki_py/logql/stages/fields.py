@@ -23,6 +23,7 @@ from loki_py.base.encoding.string_views import (
     views_of,
 )
 from loki_py.base.kernels.sandbox import Output, run
+from loki_py.logql.exec.frame import AS_VIEWS
 from loki_py.logql.patterns import Capture, PatternPart
 from loki_py.logql.stages.label_cells import Cells, Mask
 from loki_py.logql.template.bounds import check_labels
@@ -307,7 +308,7 @@ def _slices_of(lines: "pl.Series | pa.Array") -> Iterator[_LineSlice]:
     if not len(lines):
         yield _LineSlice(np.zeros((0, 4), np.uint32), [])
         return
-    column = pl.Series(lines).rechunk().to_arrow(compat_level=pl.CompatLevel.newest())
+    column = pl.Series(lines).rechunk().to_arrow(compat_level=AS_VIEWS)
     ends = np.cumsum(lengths_of(column) + _ROW_BYTES)
     cuts = ends.searchsorted(np.arange(SLICE_BYTES, ends[-1], SLICE_BYTES)).tolist()
     views, buffers = views_of(column), column.buffers()[2:]

@@ -7,7 +7,7 @@ import polars as pl
 
 from loki_py.base.time_units import NS_PER_S
 from loki_py.logql.ast import Unwrap, UnwrapConversion
-from loki_py.logql.exec.frame import Frame, true_in
+from loki_py.logql.exec.frame import EMPTY, Frame, true_in
 from loki_py.logql.stages.conversions import (
     Converted,
     durations_ns_of,
@@ -52,7 +52,7 @@ def unwrapped(
         if strings is None:
             frame.filter(np.zeros(len(frame), dtype=np.bool_))
             return np.zeros(0)
-        present = true_in(strings != "")
+        present = true_in(strings != EMPTY)
         if not present.all():
             frame.filter(present)
             strings = strings.filter(pl.Series(present))
