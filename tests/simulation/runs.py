@@ -47,7 +47,7 @@ STEP_S_MAX = 2.0
 """The longest wait for a non-exclusive step to end, if its `then_ms` is -1."""
 
 REAL_S_MAX = 300
-"""The real-time limit of a run; a run that takes longer is assumed to hang."""
+"""The real-time limit of a step; a run in which one takes longer is assumed to hang."""
 
 PRELOADED = (
     "loki_py.app.member.serving",
@@ -151,10 +151,12 @@ class Run:
         heal(world)
         self._options.first(world)
         for step in self._history.steps:
+            _expect_progress(self._options)
             self.outcome.steps_begun += 1
             world.wait_for_a_node()
             note_calm(world)
             self._begin(world, step)
+        _expect_progress(self._options)
         world.note("the steps end")
         end_steps(world)
         if self._options.finishes:
@@ -291,8 +293,7 @@ def _run_here(history: History, folder: str, options: Options) -> Outcome:
     faulthandler.enable()
     # The alarm keeps the trace, but cannot end a fiber that never waits.
     signal.signal(signal.SIGALRM, lambda *_: SCHEDULER.fail(Violation("the run hangs")))
-    signal.alarm(options.real_s_max)
-    faulthandler.dump_traceback_later(options.real_s_max + 30, exit=True)
+    _expect_progress(options)
     warnings.simplefilter("ignore")
     setup = history.setup
     for path, value in setup.thresholds.items():
@@ -317,6 +318,12 @@ def _run_here(history: History, folder: str, options: Options) -> Outcome:
     recorded = "\n".join([str(history), *trace, outcome.kind])
     outcome.digest = hashlib.sha256(recorded.encode()).hexdigest()
     return outcome
+
+
+def _expect_progress(options: Options) -> None:
+    """Restart the time limit, which would otherwise depend on a history's length."""
+    signal.alarm(options.real_s_max)
+    faulthandler.dump_traceback_later(options.real_s_max + 30, exit=True)
 
 
 def _text_of(error: BaseException | None) -> str:
