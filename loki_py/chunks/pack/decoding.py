@@ -26,7 +26,7 @@ from loki_py.model.batch import REST_TYPE, EntryBatch, Rows, Timestamps, joined_
 from loki_py.scan.spec import Columns
 
 CHUNKS_MIN = 4
-"""pyarrow decodes fewer column chunks of metadata faster than `coded_of` does."""
+"""Below this many column chunks of metadata, pyarrow is faster than `coded_of`."""
 
 _TEXT_TYPE = pa.large_string()
 

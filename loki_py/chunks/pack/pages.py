@@ -22,7 +22,7 @@ PLAIN, DICTIONARY = 0, 256
 """Kinds of pages; see `enum kind`."""
 
 CODED_BYTES_MAX = 64 << 20
-"""pyarrow decodes more metadata than this, because the kernel holds it twice."""
+"""Larger excerpts are left to pyarrow, because the kernel holds its input twice."""
 
 _PAGE_BYTES_MIN, _STRING_BYTES_MIN = 8, 4
 
