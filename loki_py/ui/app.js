@@ -45,13 +45,15 @@ let refreshTimer = 0;
 let viewBeforeContext = "lines";
 
 /** Maps view names to functions that draw the view and may return the query's statistics.
- * A view without a result stays empty. Its module is loaded on first use. */
+ * A view without a result stays empty. Its module is loaded on first use. The user may go on
+ * meanwhile, so a view that draws before its next request must check `signal`. */
 const VIEWS = {
   lines: readLines,
   table: async (query, range, signal) => {
     if (!isMetric(query)) return readLines(query, range, signal);
     const { series, stats } = await pointsOf(query, range, signal);
     const { pointTable } = await import("./chart.js");
+    signal.throwIfAborted();
     view.replaceChildren(...(series.length ? [pointTable(series)] : []));
     return stats;
   },
@@ -68,12 +70,18 @@ const VIEWS = {
   context: async (_, __, signal) => {
     widen = await readContext(state, signal);
   },
-  trace: async (query, range, signal) =>
-    (await import("./trace.js")).drawTrace(byId("timeline"), list, query, range, signal),
+  trace: async (query, range, signal) => {
+    const { drawTrace } = await import("./trace.js");
+    signal.throwIfAborted();
+    await drawTrace(byId("timeline"), list, query, range, signal);
+  },
   live: async (query, _, signal) =>
     (await import("./tail.js")).follow(list, byId("tools"), query, signal),
-  running: async (_, range, signal) =>
-    (await import("./running.js")).drawAdminView(view, range, signal),
+  running: async (_, range, signal) => {
+    const { drawAdminView } = await import("./running.js");
+    signal.throwIfAborted();
+    drawAdminView(view, range, signal);
+  },
 };
 /** Views that are shown with the panels: the histogram and the sidebar. */
 const VIEWS_WITH_PANELS = ["lines", "table", "graph", "patterns", "changes", "services"];
@@ -205,7 +213,9 @@ async function fail(error) {
     clearResults(); // the panels fail for the same reason
     return logIn().then(() => show());
   }
+  const { signal } = controller;
   const { hintFor } = await import("./hints.js");
+  if (signal.aborted) return; // the user has gone on
   clearResults();
   if (!state.search) showQuery(state.query, errorSpanOf(error.message, state.query));
   warn(error.message, offerFor(error) || el("span.note", ` ${hintFor(error.message)}`));
@@ -238,6 +248,7 @@ async function runQuery() {
   const typed = typedQuery().trim();
   showBusy(true);
   const found = await translate(typed, searchableFields).catch((error) => {
+    if (typed !== typedQuery().trim()) return;
     clearResults();
     byId("translation").hidden = true;
     byId("chips").replaceChildren();

@@ -31,7 +31,8 @@ def page(window):
 
 
 def test_what_is_there_is_shown_on_request_and_marked(open_page, page):
-    offer = page.get_by_role("button", name="Show what is there").first
+    # The histogram's own offer goes away when the lines fail too, maybe during a click.
+    offer = page.locator("#wrong").get_by_role("button", name="Show what is there")
     notice = page.locator("#partial")
     open_page(query=QUERY, **{"from": "now-5m"})
     offer.click()
