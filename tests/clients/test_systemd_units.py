@@ -40,8 +40,16 @@ def test_configuration_chooses_the_data_directory(page):
     assert f"path_prefix: /var/lib/{folder}" in PAGES[page]
 
 
+@pytest.mark.parametrize("page", ["install.md", "cluster-setup.md"])
+def test_page_adds_the_fixed_user_that_a_mounted_disk_needs(page):
+    settings = dict(re.findall(r"(?m)^(\w+)=(.+)", UNITS["store"]))
+
+    assert "DynamicUser" not in settings
+    assert re.search(rf"(?m)^useradd .* {settings['User']}$", PAGES[page])
+
+
 def test_unit_may_write_the_audit_file_of_the_examples():
-    """With `DynamicUser`, everything is read-only except the unit's own folders."""
+    """With `ProtectSystem`, everything is read-only except the unit's own folders."""
     parents = {"State": "/var/lib", "Logs": "/var/log"}
     folders = re.findall(r"(?m)^(State|Logs)Directory=(.+)", UNITS["store"])
     files = re.findall(r"audit_file: (/\S+)", "".join(PAGES.values()))
