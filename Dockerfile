@@ -1,9 +1,7 @@
-# syntax=docker/dockerfile:1.7
-#
 # The server in an image:
 #
 #   docker build --tag loki-py .
-#   docker run --publish 3100:3100 --volume logs:/var/loki-py loki-py
+#   docker run --publish 127.0.0.1:3100:3100 --volume logs:/var/loki-py loki-py
 #
 # It has the extras azure, gcs, login and redis. Add others with --build-arg EXTRAS=lake,mcp.
 #
@@ -34,7 +32,16 @@ RUN python -m venv tools \
     && tools/bin/python -m hatchling build --target wheel --directory wheels \
     && python -m venv --without-pip /opt/loki-py \
     && pip --python /opt/loki-py/bin/python install --quiet \
-        --no-index --find-links wheels "loki-py[azure,gcs,login,redis${EXTRAS:+,$EXTRAS}]" \
+        --no-index --find-links wheels "loki-py[azure,gcs,login,redis${EXTRAS:+,$EXTRAS}]"
+
+# Remove the libraries' tests, their files for compilers, and the models of AWS services
+# other than S3, SQS and those that give credentials.
+RUN cd /opt/loki-py/lib/python3*/site-packages \
+    && find . -type d -name tests -prune -exec rm -r {} + \
+    && rm -r pyarrow/include pyarrow/src numpy/_core/include \
+    && find . -type f -regextype egrep -regex '.*[.](a|c|cc|cpp|h|pxd|pxi|pyx)' -delete \
+    && find botocore/data boto3/data -mindepth 1 -maxdepth 1 -type d -regextype egrep \
+        ! -regex '.*/(s3|signin|sqs|sso|sso-oidc|sts)' -exec rm -r {} + \
     && /opt/loki-py/bin/loki-py version
 
 FROM ${PYTHON_IMAGE}
@@ -53,13 +60,15 @@ RUN apt-get update \
         --shell /usr/sbin/nologin loki \
     && install --directory --owner=10001 --group=10001 --mode=0750 /var/loki-py /loki \
     && install --directory /etc/loki \
-    && printf 'auth_enabled: false\ncommon: {path_prefix: /loki}\n' \
-        > /etc/loki/local-config.yaml
+    && printf 'auth_enabled: false\n' > /etc/loki/local-config.yaml
 
 COPY --from=build /opt/loki-py /opt/loki-py
 
+# With LOKI_PY_IMAGE_FOLDERS, any arguments get the defaults of docs/operate/containers.md.
+# It names the data directory, and then the folders that earlier images used.
 # No PYTHONOPTIMIZE: the server refuses to run without its assertions.
 ENV PATH=/opt/loki-py/bin:$PATH \
+    LOKI_PY_IMAGE_FOLDERS=/var/loki-py:/var/loki-py/data:/loki \
     PYTHONDONTWRITEBYTECODE=1 \
     PYTHONUNBUFFERED=1
 
@@ -70,8 +79,8 @@ VOLUME /var/loki-py
 EXPOSE 3100 4317 9095
 STOPSIGNAL SIGTERM
 
-HEALTHCHECK --interval=15s --timeout=5s --start-period=60s --retries=4 \
-    CMD ["python", "-c", "import http.client as h; c = h.HTTPConnection('127.0.0.1', 3100, timeout=4); c.request('GET', '/ready'); raise SystemExit(c.getresponse().status != 200)"]
+HEALTHCHECK --interval=15s --timeout=10s --start-period=60s --retries=4 \
+    CMD ["loki-py", "health"]
 
 ENTRYPOINT ["/usr/bin/tini", "--", "loki-py"]
-CMD ["serve", "--data-dir=/var/loki-py", "--set=server.http_listen_address=0.0.0.0", "--set=server.grpc_listen_address=0.0.0.0"]
+CMD ["serve"]

@@ -2,8 +2,8 @@
 
 `serve` runs what `wiring` constructs for one of the `targets`, and `stop_deadline`
 limits its stop. The `environment` supplies the clock, the servers and the network: the
-real ones, or the simulator's. `data_folders`, `machine` and `memory` adapt the process
-to its host.
+real ones, or the simulator's. `data_folders`, `container`, `machine` and `memory` adapt
+the process to its host.
 
 Every process has a `base`, with `stores`, `security` and its `credentials`, `deletion`,
 `notifications` and a `status`.

@@ -9,11 +9,12 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
+from loki_py.app.container import default_directory
 from loki_py.app.targets import TARGETS
 from loki_py.backup import command as backups
 from loki_py.backup.staging import IN_THE_WAL
 from loki_py.config.key_paths import Note
-from loki_py.config.schema import CommonConfig, Config
+from loki_py.config.schema import Config
 from loki_py.datadir import installation
 from loki_py.errors import ConfigInvalid
 from loki_py.ingester.blocks.store import BLOCKS_SUFFIX
@@ -26,13 +27,15 @@ _SIGNS_OF_USE = ("blocks", "chunks", installation.NAME)
 def with_data_folders(config: Config, note: Note) -> Config:
     """Return the settings with the data directory and block folder that are meant.
 
-    Raises: ConfigInvalid if block files would be left behind.
+    Raises: ConfigInvalid if data would be left behind.
     """
     common, wal = config.common, config.ingester.wal.directory
     is_given = "path_prefix" in common.model_fields_set
     # In Loki, an empty prefix is none. Releases up to 0.3.0 took it for `/`.
     if not (common.path_prefix or any(map(_exists, _AT_THE_ROOT))):
-        config, is_given = _with_prefix(config, CommonConfig().path_prefix), False
+        is_given = False
+    if not is_given:
+        config = _with_prefix(config, default_directory(config))
     targets = (TARGETS.get(name.strip(), ()) for name in config.target.split(","))
     if not (wal and any("ingester" in roles for roles in targets)):
         return config

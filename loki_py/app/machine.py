@@ -5,7 +5,7 @@ import resource
 from pathlib import Path
 
 from loki_py.base.runtime.logs import logger_of
-from loki_py.base.system.linux import filesystem_of
+from loki_py.base.system.mounts import mount_of
 from loki_py.base.system.resources import cgroup_memory_limits, usable_cores
 from loki_py.config.schema import DistributorConfig, IngesterConfig
 from loki_py.errors import ConfigInvalid
@@ -49,7 +49,7 @@ def memory_bytes(root: Path = Path("/")) -> int:
 
 def is_local_folder(folder: Path, root: Path = Path("/")) -> bool:
     """Return whether a folder is known to be on a disk of this machine."""
-    return filesystem_of(folder, root) in _LOCAL_FILESYSTEMS
+    return mount_of(folder, root).filesystem in _LOCAL_FILESYSTEMS
 
 
 def _address_space_left() -> int | None:

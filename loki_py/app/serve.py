@@ -18,6 +18,7 @@ from concurrent.futures import ThreadPoolExecutor
 import polars as pl
 
 from loki_py.api.front import Front
+from loki_py.api.server.health_socket import health_socket
 from loki_py.api.server.http_server import (
     HttpServer,
     QuietServer,
@@ -35,6 +36,7 @@ from loki_py.base.runtime.lifecycle import ServiceState
 from loki_py.base.runtime.logs import LogLevel, logger_of
 from loki_py.base.runtime.scheduler import loop_threads_count
 from loki_py.base.runtime.tasks import end_task, supervise, unrecoverable
+from loki_py.base.system.file_errors import described
 from loki_py.config.schema import Config
 from loki_py.datadir.permissions import keep_private
 from loki_py.errors import LokiError
@@ -119,7 +121,10 @@ async def _serve(
     except OSError as error:
         _log.error("cannot listen", error=error.strerror)
         return 1
-    async with _admin_listener(config, wired, admin):
+    async with (
+        _admin_listener(config, wired, admin),
+        health_socket(wired.lifecycle.reason_not_ready),
+    ):
         return await _serve_on(listening, config, wired, on_stop)
 
 
@@ -216,7 +221,7 @@ async def _run(
     try:
         starting.result()
     except (LokiError, OSError) as error:
-        _log.error("cannot start", error=str(error))
+        _log.error("cannot start", error=described(error))
         return 1
 
     async def announce() -> None:

@@ -28,6 +28,7 @@ from loki_py.app.checks.limit_checks import overrides_of
 from loki_py.app.checks.retention_log import log_retention
 from loki_py.app.children.worker_settings import with_workers_resolved
 from loki_py.app.compactor import compactor_component
+from loki_py.app.container import log_folders
 from loki_py.app.deletion import deletion_of
 from loki_py.app.distributor import distributor_component
 from loki_py.app.environment import SYSTEM, Environment
@@ -375,6 +376,7 @@ def _data_directory_of(config: Config) -> Service:
     async def start() -> None:
         await lock.start()
         try:
+            log_folders(config)
             adopt_backup(config)
             remove_pattern_counts(config)
         except BaseException:

@@ -18,6 +18,7 @@ from typing import Annotated
 
 import typer
 
+from loki_py.base.system.file_errors import described
 from loki_py.base.system.resources import size_library_pools
 from loki_py.cli.cpu import supported_cpu
 from loki_py.cli.health import health
@@ -280,8 +281,7 @@ def main() -> None:
         say(f"loki-py: {error}")
         sys.exit(2)
     except OSError as error:
-        where = f"{error.filename}: " if error.filename else ""
-        say(f"loki-py: {where}{error.strerror or error}")
+        say(f"loki-py: {described(error)}")
         sys.exit(1)
     except LokiError as error:
         say(f"loki-py: {error}")

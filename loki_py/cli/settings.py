@@ -6,9 +6,11 @@ from pathlib import Path
 from typing import TypeAlias
 
 from loki_py.app.checks.retention_log import log_retention
+from loki_py.app.container import with_reachable_ports
 from loki_py.app.data_folders import with_data_folders
 from loki_py.app.targets import roles_of
 from loki_py.base.runtime.logs import LogLevel, configure_logs, logger_of
+from loki_py.base.system.file_errors import remedy_for
 from loki_py.cli.terminal import read_text
 from loki_py.config.expansion import ESCAPE
 from loki_py.config.loader import parse_config
@@ -59,7 +61,7 @@ def read_config(
     try:
         text = "" if file is None else read_text(file)
     except OSError as error:
-        raise ConfigInvalid(f"{file}: {error.strerror}") from None
+        raise ConfigInvalid(f"{file}: {error.strerror}{remedy_for(error)}") from None
     given = [(key, str(v)) for key, v in shortcuts.items() if v not in {"", None}]
     given += [each.partition("=")[::2] for each in switches]
 
@@ -81,7 +83,8 @@ def read_config(
         if expand_env and config.limits.retention_stream:
             _check_selectors(config)
             config = config.as_reread()
-        return with_data_folders(config, note), [*notes, *_surprises(config, file)]
+        config = with_data_folders(with_reachable_ports(config), note)
+        return config, [*notes, *_surprises(config, file)]
 
     return _in_either_reading(parse, text if expand_env else "")
 

@@ -14,6 +14,7 @@ from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.reloading import Contents, read_settled, settling_s
 from loki_py.base.system.authorities import authorities_with
+from loki_py.base.system.file_errors import explained
 from loki_py.base.system.shared_memory import SharedMemory
 from loki_py.base.time_units import DAY_S, NS_PER_S
 from loki_py.config.grpc_schema import GrpcClientConfig, ServerTlsConfig
@@ -110,7 +111,9 @@ class ServerCertificates:
             if (files := read_settled(self._paths)) != self.contents:
                 self._switch_to(files)
         except (OSError, ValueError) as error:
-            raise ConfigInvalid(f"{self._config.cert_file}: {error}") from None
+            raise ConfigInvalid(
+                f"{self._config.cert_file}: {explained(error)}"
+            ) from None
 
     def use(self, contents: Contents) -> None:
         """Use what another process has read, whatever the files hold by now."""

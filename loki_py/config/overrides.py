@@ -19,6 +19,7 @@ from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.metrics import Metrics
 from loki_py.base.runtime.reloading import Contents, failure_text, read_settled
 from loki_py.base.runtime.tasks import TaskService, in_own_thread
+from loki_py.base.system.file_errors import described
 from loki_py.base.time_units import NS_PER_S
 from loki_py.config.limits import Limits
 from loki_py.config.runtime_files import errors_at, parse_runtime_files
@@ -128,7 +129,7 @@ class FileOverrides(TaskService):
         try:
             return read_settled(self._paths, self.contents)
         except OSError as error:
-            raise ConfigInvalid(f"{error.filename}: {error.strerror}") from None
+            raise ConfigInvalid(described(error)) from None
 
     def _apply(self, contents: Contents) -> None:
         if contents != self.contents:

@@ -2,5 +2,5 @@
 
 It has a `lock`, private `permissions`, and the id of its `installation`. `volumes`
 notices a folder that is not mounted, and `former_store` finds objects where earlier
-releases put them.
+releases put them. `containers` chooses among the folders of the image.
 """

@@ -5,6 +5,7 @@ import os
 from dataclasses import dataclass
 from pathlib import Path
 
+from loki_py.base.system.file_errors import remedy_for
 from loki_py.base.system.folders import make_folder
 from loki_py.errors import NotReady
 
@@ -38,6 +39,7 @@ class DataLock:
         except OSError as error:
             raise NotReady(
                 f"cannot create the directory {self.directory}: {error.strerror}"
+                f"{remedy_for(error)}"
             ) from None
         path = self.directory / LOCK_NAME
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)

@@ -14,6 +14,7 @@ from functools import partial
 from pathlib import Path
 
 from loki_py.base.system.durable_files import write_paced
+from loki_py.base.system.file_errors import explained
 from loki_py.base.system.folders import make_folder, sync_folder
 from loki_py.base.system.linux import is_cached
 from loki_py.errors import ObjectNotFound, Unavailable
@@ -167,7 +168,7 @@ def _translating_os_errors(what: object) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise Unavailable(f"object store: {what}: {error}") from error
+        raise Unavailable(f"object store: {what}: {explained(error)}") from error
 
 
 @contextlib.contextmanager

@@ -1,20 +1,20 @@
 """The Dockerfile: pinned base image, hash-locked packages, non-root user.
 
-No container runtime is available, so these tests check the file's text. A nightly one
-runs the commands of the build stage in a folder.
+These tests check the file's text; those of tests/containers/ build and run it.
 """
 
+import inspect
 import json
-import os
 import re
-import shutil
-import subprocess
-import sys
 from pathlib import Path
 
+import botocore.credentials
+import botocore.tokens
 import pytest
 import yaml
 
+from loki_py.base.system.image import VARIABLE
+from loki_py.cli import health
 from loki_py.config.loader import parse_config
 
 ROOT = Path(__file__).parents[2]
@@ -87,29 +87,6 @@ def test_image_gets_the_extras_in_the_versions_that_the_tests_use():
     assert set() < pins_in("-extras") <= pins_in("-test", "-dev")
 
 
-@pytest.mark.nightly
-@pytest.mark.timeout(1200)
-@pytest.mark.parametrize("extras", ["", "lake,mcp"])
-def test_build_stage_installs_the_extras_that_are_asked_for(extras, tmp_path):
-    path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-    environment = os.environ | {"PATH": path, "EXTRAS": extras, "PYTHONPATH": ""}
-    for word, rest in BUILD:
-        for name in rest.split()[:-1] if word == "COPY" else ():
-            copy = shutil.copytree if name.endswith("/") else shutil.copy
-            copy(ROOT / name, tmp_path / name)
-        if word == "RUN":
-            command = ["sh", "-c", rest.replace("/opt/loki-py", f"{tmp_path}/opt")]
-            subprocess.run(command, cwd=tmp_path, env=environment, check=True)
-
-    def has(module):
-        command = [tmp_path / "opt/bin/python", "-I", "-c", f"import {module}"]
-        return subprocess.run(command, capture_output=True).returncode == 0
-
-    assert all(map(has, ["obstore", "google.auth", "authlib", "redis"]))
-    modules = ["pyiceberg.manifest", "duckdb", "fsspec", "clickhouse_connect", "mcp"]
-    assert list(map(has, modules)) == [bool(extras)] * len(modules)
-
-
 def test_pip_install_never_uses_the_package_index():
     for run in (rest for word, rest in ALL if word == "RUN"):
         for command in run.split("&&"):
@@ -152,36 +129,41 @@ def test_tini_is_the_first_process_and_passes_signals_on():
     assert "rm -rf /var/lib/apt/lists/*" in installed
 
 
-def test_health_check_requests_the_ready_endpoint():
+def test_health_check_has_time_to_report_a_silent_server():
     options, _, command = only(LAST, "HEALTHCHECK").partition("CMD ")
-    program, flag, code = json.loads(command)
 
-    assert (program, flag) == ("python", "-c")
-    compile(code, "health", "exec")
-    assert "'/ready'" in code
-    assert "status != 200" in code
-    assert "--timeout=5s" in options
+    assert json.loads(command) == ["loki-py", "health"]
+    assert int(re.search(r"--timeout=(\d+)s", options)[1]) > health.TIMEOUT_S
     assert "--start-period=" in options
 
 
-def test_command_stores_data_on_the_volume_and_listens_on_all_interfaces():
-    command = json.loads(only(LAST, "CMD"))
+def test_defaults_are_in_the_environment_which_arguments_do_not_replace():
+    variables = dict(each.split("=") for each in only(LAST, "ENV").split())
+    volume = only(LAST, "VOLUME")
 
-    assert command[0] == "serve"
-    assert f"--data-dir={only(LAST, 'VOLUME')}" in command
-    assert "--set=server.http_listen_address=0.0.0.0" in command
+    assert json.loads(only(LAST, "CMD")) == ["serve"]
+    assert variables[VARIABLE] == f"{volume}:{volume}/data:/loki"
     assert "3100" in only(LAST, "EXPOSE").split()
 
 
+def test_image_keeps_the_aws_services_that_give_credentials():
+    kept = re.search(r"! -regex '\.\*/\((.+?)\)'", BUILD[-1][1])[1].split("|")
+    source = "".join(map(inspect.getsource, [botocore.credentials, botocore.tokens]))
+
+    used = re.findall(r"""client\w*\(\s*(?:[\w.]+, )?["']([a-z-]+)["']""", source)
+
+    assert {"s3", "sqs", *used} == set(kept)
+
+
 def test_image_has_a_config_file_at_the_same_path_as_lokis_image():
-    """Compose files for Loki refer to this file and expect the data under /loki."""
+    """Compose files for Loki refer to this file."""
     [text] = re.findall(
         r"printf '(.+?)' > /etc/loki/local-config.yaml", only(LAST, "RUN")
     )
 
     config = parse_config(text.replace("\\n", "\n"))
 
-    assert config.common.path_prefix == "/loki"
+    assert "path_prefix" not in config.common.model_fields_set
     assert not config.auth_enabled
 
 

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from loki_py.api.auth.rights import Principal
 from loki_py.base.runtime.clock import Clock, SystemClock
 from loki_py.base.runtime.logs import AUDIT, logger_of
+from loki_py.base.system.file_errors import explained
 from loki_py.config.units import print_time
 from loki_py.errors import ConfigInvalid
 
@@ -127,7 +128,7 @@ class AuditLog:
         try:
             self._opened().close()
         except OSError as error:
-            raise ConfigInvalid(f"security.audit_file: {error}") from None
+            raise ConfigInvalid(f"security.audit_file: {explained(error)}") from None
 
     def note(self, call: AuditedCall) -> None:
         """Log an admin call, whether it succeeded or not."""

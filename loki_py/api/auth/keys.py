@@ -9,6 +9,7 @@ from typing import Any
 
 from loki_py.base.encoding.text import text_of
 from loki_py.base.runtime.reloading import Contents, read_settled
+from loki_py.base.system.file_errors import explained
 from loki_py.errors import ConfigInvalid
 
 ALGORITHMS = (
@@ -55,7 +56,7 @@ class KeyFile:
             if contents != self.contents:
                 self.use(contents)
         except (OSError, ValueError) as error:
-            raise ConfigInvalid(f"{self.path}: {error}") from None
+            raise ConfigInvalid(f"{self.path}: {explained(error)}") from None
 
     def use(self, contents: Contents) -> None:
         document = json.loads(text_of(contents[0]))

@@ -6,6 +6,7 @@ from pathlib import Path
 from loki_py.api.auth.rights import Principal, grant_of
 from loki_py.base.encoding.text import text_of
 from loki_py.base.runtime.reloading import Contents, read_settled
+from loki_py.base.system.file_errors import explained
 from loki_py.config.security_schema import (
     TokenConfig,
     check_unique_tokens,
@@ -46,7 +47,7 @@ class TokenRegistry:
             if contents != self.contents:
                 self.use(contents)
         except (OSError, ValueError, ConfigInvalid) as error:
-            raise ConfigInvalid(f"{self._path}: {error}") from None
+            raise ConfigInvalid(f"{self._path}: {explained(error)}") from None
 
     def use(self, contents: Contents) -> None:
         tokens = self._fixed + parse_tokens(text_of(contents[0]))

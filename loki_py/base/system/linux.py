@@ -1,8 +1,8 @@
 """Linux-specific system calls, each with a fallback for other systems.
 
-Besides `resources`, no other module makes such calls. Each function checks at call time
-whether its call exists, so tests can simulate its absence. The fallbacks are meant for
-macOS, sandboxes and portable builds of Python, and are tested on Linux only.
+Each function checks at call time whether its call exists, so tests can simulate its
+absence. The fallbacks are meant for macOS, sandboxes and portable builds of Python, and
+are tested on Linux only.
 """
 
 import ctypes
@@ -112,18 +112,6 @@ def yield_to_parent() -> None:
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL))
     with suppress(OSError):  # a sandbox may lack the file
         Path("/proc/self/oom_score_adj").write_text("1000")
-
-
-def filesystem_of(folder: Path, root: Path) -> str:
-    """Return the type of a folder's file system, such as `ext4`; "" if unknown."""
-    target = Path(os.path.realpath(folder))
-    kinds = {}
-    for line in lines_of(root / "proc/self/mountinfo"):
-        mount, _, source = line.partition(" - ")
-        point = Path(mount.split()[4].replace("\\040", " "))
-        if target.is_relative_to(point):
-            kinds[len(point.parts)] = source.split()[0]
-    return kinds[max(kinds)] if kinds else ""
 
 
 def dropped_datagrams(bound: socket.socket) -> int:

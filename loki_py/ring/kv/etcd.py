@@ -25,6 +25,7 @@ from typing import Any
 import grpc
 from aetcd import rpc
 
+from loki_py.base.system.file_errors import explained
 from loki_py.base.time_units import NS_PER_S
 from loki_py.config.certificates import ClientFiles, read_client_files
 from loki_py.config.ring_schema import EtcdConfig
@@ -275,7 +276,9 @@ class EtcdKv:
             self._files = read_client_files(tls, self._files)
         except OSError as error:
             paths = filter(None, (tls.tls_ca_path, tls.tls_cert_path, tls.tls_key_path))
-            raise self._unavailable(f"{', '.join(paths)}: {error}") from error
+            raise self._unavailable(
+                f"{', '.join(paths)}: {explained(error)}"
+            ) from error
         credentials = grpc.ssl_channel_credentials(*self._files)
         return grpc.aio.secure_channel(self._endpoint, credentials, options=options)
 

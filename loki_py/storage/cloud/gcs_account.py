@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 from loki_py.base.system.authorities import authorities_file_with
 from loki_py.base.system.extras import require_extra
+from loki_py.base.system.file_errors import described
 from loki_py.config.storage_schema import GcsAccount
 from loki_py.storage.evidence import Reply
 
@@ -139,7 +140,7 @@ def _default_credentials() -> str:
         return path.read_text()
     except OSError as error:
         if named:
-            raise ValueError(f"{path}: {error.strerror}") from None
+            raise ValueError(described(error)) from None
         return ""
 
 
