@@ -10,7 +10,7 @@
 #   lpy_demo_team_b     team-b   read, write
 #   lpy_demo_operator   all      read, write, admin
 #
-# It has not been run in Docker; docs/reference/tested-recipes.md says what the tests run.
+# docs/reference/tested-recipes.md says how the tests run this file.
 name: loki-py
 
 x-environment: &environment
@@ -95,6 +95,7 @@ services:
       start_period: 2m
     volumes: ["seaweedfs:/data"]
     restart: unless-stopped
+    stop_grace_period: 60s  # it needs over 20 s
 
   memcached:
     image: memcached:1.6.41-alpine
@@ -103,6 +104,14 @@ services:
 
   balancer:
     image: nginx:1.30.4-alpine
+    # nginx does not read resolv.conf, and each engine has another address for its DNS.
+    command:
+      - sh
+      - -ec
+      - |
+        awk '$$1 == "nameserver" { print "resolver", ($$2 ~ /:/ ? "[" $$2 "]" : $$2), "valid=5s;"; exit }' \
+          /etc/resolv.conf > /etc/nginx/conf.d/00-resolver.conf
+        exec nginx -g 'daemon off;'
     configs:
       - {source: nginx, target: /etc/nginx/conf.d/default.conf}
     ports: ["127.0.0.1:3100:3100"]
@@ -140,7 +149,6 @@ configs:
         scopes: [read, write, admin]
   nginx:
     content: |
-      resolver 127.0.0.11 valid=5s;
       upstream loki_py {
           zone loki_py 64k;
           server logs-1:3100 resolve;

@@ -13,7 +13,7 @@ from loki_py.base.runtime import reloading
 NIGHTLY_PROPERTY_S_MAX = 1_800
 """10,000 examples need more time than the usual timeout allows."""
 
-pytest.register_assert_rewrite("fakes.rigs")
+pytest.register_assert_rewrite("containers", "fakes.rigs")
 hypothesis.settings.register_profile("default", deadline=None, derandomize=True)
 hypothesis.settings.register_profile(
     "nightly", deadline=None, max_examples=10_000, derandomize=False

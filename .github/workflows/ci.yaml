@@ -21,7 +21,8 @@ jobs:
     container:
       image: debian:bookworm
       # Tests of clusters make network namespaces, and those of disks mount small ones.
-      options: --init --privileged --shm-size=1g
+      # Those of containers make a cgroup beside their own.
+      options: --init --privileged --cgroupns=host --shm-size=1g
     timeout-minutes: 300
     strategy:
       fail-fast: false
@@ -31,10 +32,11 @@ jobs:
           && '["scripts/test --nightly tests/e2e",
           "scripts/test --nightly tests/e2e_cluster",
           "scripts/test --nightly tests/simulation",
-          "scripts/test --nightly --ignore tests/e2e --ignore tests/e2e_cluster --ignore tests/simulation"]'
+          "scripts/test --nightly tests/containers",
+          "scripts/test --nightly --ignore tests/containers --ignore tests/e2e --ignore tests/e2e_cluster --ignore tests/simulation"]'
           || '[".ci/run"]') }}
     steps:
-      - run: apt-get update && apt-get install -y --no-install-recommends bzip2 ca-certificates curl git python3
+      - run: apt-get update && apt-get install -y --no-install-recommends bzip2 ca-certificates curl git python3 python3-venv
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # tests of upgrades install earlier releases

@@ -1,7 +1,6 @@
 """The files and commands of docs/operate/cluster-setup.md make a working cluster."""
 
 import contextlib
-import functools
 import json
 import os
 import re
@@ -211,6 +210,7 @@ def test_compose_file_has_the_hashes_of_the_tokens_that_it_names(compose):
 def test_nginx_accepts_the_balancer_of_the_compose_file(compose, tmp_path):
     server = compose["configs"]["nginx"]["content"].replace("$$", "$")
     server = server.replace("listen 3100", f"listen 127.0.0.1:{free_port()}")
+    server = f"resolver 127.0.0.1; {server}"  # the balancer's command adds one
     path = tmp_path / "nginx.conf"
     path.write_text(nginx_config_of(server).replace("FOLDER", str(tmp_path)))
 
@@ -225,117 +225,3 @@ def test_images_of_the_compose_file_name_a_version(compose):
 
     assert images
     assert [each for each in images if not re.search(r":\d+\.\d+", each)] == []
-
-
-class Containers(Machines):
-    """Runs the services of the compose file; each has a loopback address."""
-
-    def __init__(self, folder, stack, compose):
-        super().__init__(folder, stack)
-        self.ports[8333] = free_port()
-        self.services = compose["services"]
-        self.hosts = {n: f"127.0.0.{n[-1]}" for n in self.services if "logs" in n}
-        for name in ("loki-py", "overrides", "tokens"):
-            config = compose["configs"][name]
-            text = config.get("content") or Path(config["file"]).read_text()
-            (folder / f"{name}.yaml").write_text(self.moved(text))
-
-    def inside(self, name, text):
-        """Return the text with the addresses and the volume of a service."""
-        text = re.sub(
-            rf"\b({'|'.join(self.services)}):(?=\d)",
-            lambda found: f"{self.hosts.get(found[1], '127.0.0.1')}:",
-            text.replace("$$", "$"),
-        )
-        text = text.replace("0.0.0.0", self.hosts.get(name, "127.0.0.1"))
-        return re.sub(
-            r"=(/data|/var/loki-py)", f"={self.folder}/{name}", self.moved(text)
-        )
-
-    def environment_of(self, name):
-        own = self.services[name].get("environment", {})
-        moved = {key: self.inside(name, value) for key, value in own.items()}
-        return moved | {"AWS_EC2_METADATA_DISABLED": "true"}
-
-    def run(self, name, entrypoint, *more, **environment):
-        (self.folder / name).mkdir(exist_ok=True)
-        command = [self.inside(name, each) for each in self.services[name]["command"]]
-        arguments = command[command[0] == name :]
-        environment |= self.environment_of(name)
-        return self._spawn([entrypoint, *arguments, *more], environment)
-
-    def run_seaweedfs(self):
-        """Return the process once its health check passes."""
-        # The image's entrypoint sets this variable.
-        process = self.run(
-            "seaweedfs", require("weed"), *self.weed, GODEBUG="fips140=on"
-        )
-        [_, script] = self.services["seaweedfs"]["healthcheck"]["test"]
-        path = {"PATH": str(Path(require("curl")).parent)}
-        command = ["/bin/sh", "-c", self.inside("seaweedfs", script)]
-        environment = self.environment_of("seaweedfs") | path
-        until(lambda: subprocess.call(command, env=environment) == 0, seconds=120)
-        return process
-
-    @functools.cached_property
-    def weed(self):
-        """Options that move SeaweedFS's other ports and its sockets."""
-        parts = ("master", "volume", "filer")
-        ports = [f"{part}.port{kind}" for part in parts for kind in ("", ".grpc")]
-        return [f"-{name}={free_port()}" for name in (*ports, "s3.port.grpc")] + [
-            f"-{part}.localSocket={self.folder}/{part}" for part in ("filer", "s3")
-        ]
-
-
-@pytest.mark.nightly
-@pytest.mark.timeout(600)
-def test_services_of_the_compose_file_keep_lines_in_seaweedfs(compose, tmp_path):
-    with contextlib.ExitStack() as stack:
-        stage = Containers(tmp_path, stack, compose)
-        seaweedfs, ports = stage.run_seaweedfs(), stage.ports
-        peers = f"--listen-peer-urls=http://127.0.0.1:{ports[2380]}"
-        stage.run("etcd", require("etcd"), peers)
-        cache = f"-u nobody -l 127.0.0.1 -p {ports[11211]}"
-        stage.run("memcached", require("memcached"), *cache.split())
-        members = [stage.run(name, PROGRAM) for name in stage.hosts]
-        server = compose["configs"]["nginx"]["content"]
-        server = server.replace("listen 3100", "listen 127.0.0.1:443")
-        server = re.sub(r"resolver .*| resolve\b", "", stage.inside("balancer", server))
-        config, folder = nginx_config_of(server), {"FOLDER": str(tmp_path)}
-        stack.enter_context(running_nginx(config, folder, tmp_path, ports[443]))
-        operator = ("", "lpy_demo_operator")
-        web = stack.enter_context(httpx.Client(auth=operator, trust_env=False))
-        web.timeout, web.headers["X-Scope-OrgID"] = 120, "team-a"
-        urls = [f"http://{host}:{ports[3100]}" for host in stage.hosts.values()]
-        balancer, lines = f"http://127.0.0.1:{ports[443]}", ["one", "two", "three"]
-
-        def succeeds(method, url, **options):
-            with contextlib.suppress(httpx.ConnectError):
-                return web.request(method, url, **options).is_success
-
-        def lines_at(url):
-            query = {"query": '{app="web"}', "direction": "forward"}
-            response = web.get(f"{url}/loki/api/v1/query_range", params=query)
-            [stream] = response.raise_for_status().json()["data"]["result"]
-            return [line for _, line in stream["values"]]
-
-        until(lambda: all(succeeds("GET", f"{u}/ready") for u in urls), seconds=120)
-        push = f"{balancer}/loki/api/v1/lines?label=app=web"
-        web.post(push, content="\n".join(lines)).raise_for_status()
-        assert all(succeeds("POST", f"{url}/flush") for url in urls)
-        assert lines_at(balancer) == lines
-        unsigned = web.get(f"http://127.0.0.1:{ports[8333]}/logs", auth=None)
-        assert unsigned.status_code == 403
-
-        for process in members:
-            process.kill()
-            process.wait()
-        seaweedfs.terminate()
-        seaweedfs.wait()
-        stage.run_seaweedfs()
-        alone = ["common.ring.kvstore.store=inmemory", "common.replication_factor=1"]
-        alone += ["chunk_store_config.chunk_cache_config.memcached_client.addresses=''"]
-        options = [f"--set={each}" for each in alone]
-        stage.run("logs-1", PROGRAM, *options, f"--data-dir={tmp_path}/empty")
-        until(lambda: succeeds("GET", f"{urls[0]}/ready"), seconds=120)
-        assert lines_at(urls[0]) == lines

@@ -13,8 +13,11 @@ LAUNCHER = install.DEBIAN | install.CONDA_FORGE
 DEBIAN = {
     "cc": "gcc",
     "chromium": "chromium",
+    "debootstrap": "debootstrap",
+    "dpkg-scanpackages": "dpkg-dev",
     "ip": "iproute2",
     "logger": "bsdutils",
+    "nft": "nftables",
     "node": "nodejs",
     "npm": "npm",
     "prometheus": "prometheus",
@@ -24,13 +27,14 @@ DEBIAN = {
     "systemd-analyze": "systemd",
 }
 CONDA_FORGE = {
+    "aardvark-dns": "aardvark-dns",
     "docker-compose": "docker-compose",
     "helm": "kubernetes-helm",
     "kube-apiserver": "kubernetes-server",
     "kube-controller-manager": "kubernetes-server",
     "nginx": "nginx",
+    "podman": "podman",
     "trino-server": "trino-server",
-    "weed": "seaweedfs",
 }
 NPM = {"azurite-blob": "azurite"}
 _MISSING = " is not installed"
