@@ -5,10 +5,18 @@ They are not the image's arguments, because a user's arguments replace those.
 
 from pathlib import Path
 
+from loki_py.backup import command as backups
+from loki_py.backup.staging import IN_THE_WAL
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.system.image import image_folders
 from loki_py.config.schema import CommonConfig, Config
-from loki_py.datadir.containers import directory_among, folders_at_risk, stores_in
+from loki_py.datadir.containers import (
+    closed_among,
+    directory_among,
+    folders_at_risk,
+    stores_in,
+)
+from loki_py.errors import ConfigInvalid
 
 EVERY_ADDRESS = "0.0.0.0"  # noqa: S104  # a published port does not reach loopback
 
@@ -20,8 +28,23 @@ def default_directory(config: Config) -> str:
     default = CommonConfig().path_prefix
     if not (folders := image_folders()):
         return default
+    for folder in folders:
+        _check_wal_is_named(folder, config)
+        _check_wal_is_named(folder / "wal", config)
     folders.append(Path(default).absolute())  # the container may set its own workdir
     return str(directory_among(folders, is_lokis=config.is_lokis))
+
+
+def _check_wal_is_named(wal: Path, config: Config) -> None:
+    """Refuse to ignore a store that `data_folders` has put on the volume of its WAL."""
+    data = wal / IN_THE_WAL
+    named = config.ingester.wal.directory
+    is_named = bool(named) and Path(named).resolve() == wal.resolve()
+    if stores_in([data]) and not (is_named or (data / backups.MARK).exists()):
+        raise ConfigInvalid(
+            f"{data} has a store's data; set ingester.wal.dir to {wal} again, or "
+            "choose another store with --data-dir"
+        )
 
 
 def with_reachable_ports(config: Config) -> Config:
@@ -49,6 +72,8 @@ def log_folders(config: Config) -> None:
                 folder=str(other),
                 data_directory=str(data),
             )
+    for other in closed_among(folders):
+        _log.warning("a folder that may have data cannot be read", folder=str(other))
     for folder, risk in folders_at_risk(config):
         _log.warning(
             "data may be lost with this container",

@@ -27,7 +27,9 @@ from loki_py.cli.terminal import hint_for, say
 from loki_py.errors import ConfigInvalid, LokiError
 
 ConfigFile = Annotated[
-    Path | None, typer.Option("--config", "-c", help="Configuration file (YAML).")
+    Path | None,
+    # Typer's own error for an unreadable file names no remedy.
+    typer.Option("--config", "-c", help="Configuration file (YAML).", readable=False),
 ]
 Target = Annotated[str, typer.Option(help="Components to run. Default: all.")]
 DataDir = Annotated[str, typer.Option(help="Directory for all data. Default: ./data.")]

@@ -40,15 +40,17 @@ def directory_among(folders: Sequence[Path], *, is_lokis: bool) -> Path:
             f"{' and '.join(map(str, stores))} each have a store's data; choose one "
             "with --data-dir, as docs/operate/containers.md describes"
         )
-    if stores:
-        return stores[0]
+    # A closed folder may have the store. The start then fails, and gives the remedy.
+    if found := stores or closed_among(folders):
+        return found[0]
     usual, *others = folders
     for folder in others:
-        if mount_of(folder) == mount_of(usual) or _risk_of(folder):
+        mount = mount_of(folder)
+        if mount == mount_of(usual) or mount.is_read_only or risk_of(folder):
             continue
         # Without Loki's settings, a volume with foreign files may be for an import.
         is_free = _is_empty(folder) or _is_used(folder)
-        if is_lokis or (is_free and _risk_of(usual)):
+        if is_lokis or (is_free and risk_of(usual)):
             return folder
     return usual
 
@@ -66,17 +68,24 @@ def stores_in(folders: Sequence[Path]) -> list[Path]:
     return stores
 
 
+def closed_among(folders: Sequence[Path]) -> list[Path]:
+    """Return the folders on lasting volumes that this user may not look into."""
+    closed = (f for f in folders if os.path.lexists(f) and not os.access(f, os.X_OK))
+    return [folder for folder in closed if not risk_of(folder)]
+
+
 def folders_at_risk(config: Config) -> Iterator[tuple[Path, str]]:
     """Yield each folder with entries that the next container would lack, and why."""
     data = Path(config.common.path_prefix).absolute()
     risks = {}
     for folder in map(Path.absolute, folders_of(config).values()):
         is_part = folder.is_relative_to(data) and mount_of(folder) == mount_of(data)
-        risks[data if is_part else folder] = _risk_of(folder)
+        risks[data if is_part else folder] = risk_of(folder)
     yield from ((folder, risk) for folder, risk in risks.items() if risk)
 
 
-def _risk_of(folder: Path) -> str:
+def risk_of(folder: Path) -> str:
+    """Return why the next container would lack this folder; "" if it would not."""
     mount = mount_of(folder)
     if mount.point == Path("/"):
         return "it is outside of any volume"

@@ -12,6 +12,7 @@ from typing import Protocol
 
 import numpy as np
 
+from loki_py.base.system.file_errors import remedy_for
 from loki_py.base.time_units import NS_PER_S
 from loki_py.importing.notes import LineCounts, Notes
 from loki_py.importing.options import NotALog, Unreadable
@@ -201,7 +202,7 @@ class Import:
         except Unreadable as error:
             notes.fail(str(error))
         except OSError as error:
-            notes.fail(str(error.strerror or error))
+            notes.fail(f"{error.strerror or error}{remedy_for(error)}")
 
 
 def parts_of(batch: EntryBatch) -> Iterator[EntryBatch]:

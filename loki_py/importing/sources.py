@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import BinaryIO, cast
 
+from loki_py.base.system.file_errors import remedy_for
 from loki_py.importing import docker
 from loki_py.importing.buckets.addresses import SCHEMES, NamedBucket
 from loki_py.importing.options import Unreadable
@@ -58,7 +59,8 @@ def sources_of(
             own = list(_objects(path, s3_endpoint) if is_remote else _files(path, stop))
         except OSError as error:
             where = error.filename or path
-            raise Unreadable(f"{where}: {error.strerror or error}") from None
+            reason = f"{error.strerror or error}{remedy_for(error)}"
+            raise Unreadable(f"{where}: {reason}") from None
         if not own:
             hint = (
                 "; a URL is a prefix, not a glob" if is_remote and "*" in path else ""

@@ -1,6 +1,7 @@
 """The defaults in the image; tests/containers/ runs the image itself."""
 
 import asyncio
+import os
 from pathlib import Path
 
 import pytest
@@ -15,9 +16,10 @@ from loki_py.datadir import containers
 from loki_py.errors import ConfigInvalid
 
 FOLDERS = ["usual", "usual/data", "loki"]
-NAMED = "/var/lib/docker/volumes/logs/_data", "ext4"
-ANONYMOUS = f"/var/lib/docker/volumes/{'0f' * 32}/_data", "ext4"
-MEMORY = "/", "tmpfs"
+NAMED = "/var/lib/docker/volumes/logs/_data", "rw - ext4"
+ANONYMOUS = f"/var/lib/docker/volumes/{'0f' * 32}/_data", "rw - ext4"
+READ_ONLY = "/srv/loki", "ro,relatime - ext4"
+MEMORY = "/", "rw - tmpfs"
 SEGMENT = "wal/0000000001.wal"
 
 
@@ -34,7 +36,7 @@ class Container:
         lines = ["1 0 0:1 / / rw - overlay overlay rw"]
         for name, (source, kind) in volumes.items():
             point = str(self.root / name).replace(" ", r"\040")
-            lines.append(f"2 1 0:2 {source} {point} rw - {kind} device rw")
+            lines.append(f"2 1 0:2 {source} {point} {kind} device rw")
         (self.root / "proc/self/mountinfo").write_text("\n".join(lines))
 
     def add_files(self, folder, *names):
@@ -128,6 +130,7 @@ def test_two_stores_are_refused_until_one_is_chosen(container):
         ({"usual": ANONYMOUS}, "usual", "usual"),
         ({"usual": ANONYMOUS, "loki": NAMED}, "loki", "loki"),
         ({"usual": NAMED, "loki": NAMED}, "usual", "loki"),
+        ({"usual": NAMED, "loki": READ_ONLY}, "usual", "usual"),
         ({"usual": NAMED, "loki": MEMORY}, "usual", "usual"),
     ],
 )
@@ -136,6 +139,29 @@ def test_new_store_goes_to_a_lasting_volume(container, volumes, ours, lokis):
 
     assert container.directory() == ours
     assert container.directory(like_loki=True) == lokis
+
+
+@pytest.mark.parametrize(
+    ("closed", "chosen"), [("data", "usual/data"), ("loki", "usual")]
+)
+def test_closed_folder_on_a_volume_is_not_taken_for_empty(
+    container, monkeypatch, closed, chosen
+):
+    (container.root / "usual/data").mkdir()
+    monkeypatch.setattr(os, "access", lambda path, _: Path(path).name != closed)
+
+    assert container.directory() == chosen
+
+
+@pytest.mark.parametrize("wal", ["loki", "loki/wal"])
+def test_store_on_the_volume_of_its_wal_needs_its_setting(container, wal):
+    container.mount({"usual": ANONYMOUS, "loki": NAMED})
+    container.add_files(f"{wal}/loki-py", "installation", "chunks/fake/packs/1")
+    setting = f"ingester.wal.dir={container.root / wal}"
+
+    with pytest.raises(ConfigInvalid, match=f"/{wal}/loki-py has a store's data"):
+        container.directory(like_loki=True)
+    assert container.directory(setting, like_loki=True) == f"{wal}/loki-py"
 
 
 def test_files_of_loki_are_left_for_an_import(container):

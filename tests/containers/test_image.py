@@ -46,7 +46,7 @@ def start(engine, *arguments, port=3100):
 
     engine.attempt("rm", "--volumes", NAME)
     options = [f"--name={NAME}", f"--publish=127.0.0.1:3100:{port}"]
-    engine("run", "--detach", *options, *arguments)
+    engine("run", "--detach", "--health-interval=2s", *options, *arguments)
     until(is_healthy)
 
 
@@ -175,6 +175,34 @@ def test_folder_of_root_is_refused_with_a_remedy_that_works(
     os.chown(tmp_path, 10001, 10001)
     start(engine, mount, image)
     tenant.push("web", ["line"])
+    tenant.check_lines()
+
+
+@pytest.mark.parametrize("closed", ["data", "settings.yaml"])
+def test_unreadable_store_or_settings_stop_the_start(engine, image, tmp_path, closed):
+    os.chown(tmp_path, 10001, 10001)
+    (tmp_path / "data").mkdir()
+    (tmp_path / "settings.yaml").touch()
+    (tmp_path / closed).chmod(0o700)
+    mount = f"--volume={tmp_path}:/var/loki-py"
+
+    refusal = refusal_of(engine, mount, image, "-config.file=settings.yaml")
+
+    assert f"user 10001:10001, but /var/loki-py/{closed} belongs to 0:0" in refusal
+
+
+def test_backup_needs_a_volume_and_a_store_starts_on_it(
+    engine, image, tenant, tmp_path
+):
+    os.chown(tmp_path, 10001, 10001)
+    start(engine, VOLUME, f"--volume={tmp_path}:/backup", image)
+    tenant.push("web", ["line"])
+    backup = "exec", NAME, "loki-py", "backup"
+
+    assert "may be lost" in engine.attempt(*backup, "/tmp/backup").stderr
+    assert "may be lost" not in engine.attempt(*backup, "/backup").stderr
+    stop(engine)
+    start(engine, f"--volume={tmp_path}:/var/loki-py", image)
     tenant.check_lines()
 
 

@@ -6,6 +6,8 @@ import stat
 from contextlib import suppress
 from pathlib import Path
 
+from loki_py.base.system.image import image_folders
+
 
 def described(error: Exception) -> str:
     """Return an error's message. That of a file begins with the file's name."""
@@ -29,18 +31,19 @@ def remedy_for(error: Exception) -> str:
     if error.errno != errno.EACCES:
         return ""
     user = f"{os.geteuid()}:{os.getegid()}"
-    return (
-        f"; this process runs as user {user}{_owner_near(Path(str(error.filename)))}. "
-        "Give that user access, for a container on its host. A data directory needs "
-        f"`chown -R {user} FOLDER`"
-    )
-
-
-def _owner_near(path: Path) -> str:
-    """Describe the path's owner, or that of the nearest folder that can be seen."""
-    for each in (path.absolute(), *path.absolute().parents):
+    path = Path(str(error.filename)).absolute()
+    # The path may not exist yet, or lie in a folder that is closed to us.
+    for each in (path, *path.parents):
         with suppress(OSError):
             found = each.stat()
-            mode = stat.filemode(found.st_mode)
-            return f", but {each} belongs to {found.st_uid}:{found.st_gid} ({mode})"
+            remedy = (
+                f"choose another folder, or run `chown -R {user} DATA_FOLDER`"
+                if stat.S_ISDIR(found.st_mode)
+                else f"give that user access, as with `chown {user} FILE`"
+            )
+            return (
+                f"; this process runs as user {user}, but {each} belongs to "
+                f"{found.st_uid}:{found.st_gid} ({stat.filemode(found.st_mode)}); "
+                f"{remedy}{' on the host' if image_folders() else ''}"
+            )
     return ""

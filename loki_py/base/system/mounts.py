@@ -21,18 +21,19 @@ class Mount(NamedTuple):
     point: Path
     source: str
     filesystem: str
+    is_read_only: bool
 
 
 def mount_of(folder: Path, root: Path = Path("/")) -> Mount:
     """Return the mount that has the folder, or would have it if it existed."""
     target = Path(os.path.realpath(folder))
-    found = Mount(Path("/"), "/", "")
+    found = Mount(Path("/"), "/", "", is_read_only=False)
     for line in lines_of(root / "proc/self/mountinfo"):
         places, _, device = line.partition(" - ")
-        source, name = map(_unescaped, places.split()[3:5])
+        source, name, options = map(_unescaped, places.split()[3:6])
         point = Path(name)
         if target.is_relative_to(point) and point.is_relative_to(found.point):
-            found = Mount(point, source, device.split()[0])
+            found = Mount(point, source, device.split()[0], "ro" in options.split(","))
     return found
 
 

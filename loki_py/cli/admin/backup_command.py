@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from loki_py.base.system.image import image_folders
 from loki_py.cli.admin.index_commands import (
     PROGRESS_S,
     Assignments,
@@ -36,6 +37,7 @@ def backup(
 ) -> None:
     """Copy a store, also while it runs, to a directory that a store can start on."""
     from loki_py.backup.command import back_up_store  # noqa: PLC0415  # quick start
+    from loki_py.datadir.containers import risk_of  # noqa: PLC0415
     from loki_py.datadir.permissions import create_privately  # noqa: PLC0415
 
     next_s = time.monotonic() + PROGRESS_S
@@ -50,6 +52,8 @@ def backup(
     create_privately(settings)
     done = back_up_store(settings, target, show_progress, accepts_losses=accept_losses)
     print(_described(done.copied))
+    if image_folders() and (risk := risk_of(target)):
+        say(f"{target} may be lost with this container: {risk}")
     if remote := settings.common.storage.remote:
         say(f"flushed lines are in {remote.address}, which was not copied")
     for loss in done.losses[:LOSSES_SHOWN_MAX]:

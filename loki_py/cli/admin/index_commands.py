@@ -28,7 +28,8 @@ app = typer.Typer(help="Repair the index of a store.", no_args_is_help=True)
 
 Tenants = Annotated[list[str] | None, argument("Default: all tenants.", "TENANT…")]
 ConfigFile = Annotated[
-    Path | None, option("The server's configuration file.", "--config", "-c")
+    Path | None,
+    option("The server's configuration file.", "--config", "-c", readable=False),
 ]
 DataDir = Annotated[str, typer.Option(help="The server's directory. Default: ./data.")]
 BucketUrl = Annotated[

@@ -8,6 +8,7 @@ from itertools import groupby
 import typer
 
 from loki_py.base.encoding.checksum import crc32c
+from loki_py.base.system.file_errors import remedy_for
 from loki_py.cli.terminal import say
 from loki_py.config.units import print_time
 from loki_py.importing.loki.bucket import ChunkReader, objects_of
@@ -80,7 +81,9 @@ def find(
         else:
             catalog.read_index(objects, index_prefix.strip("/") + "/")
     except OSError as error:
-        raise Unreadable(f"{source}: {error.strerror or error}") from None
+        raise Unreadable(
+            f"{source}: {error.strerror or error}{remedy_for(error)}"
+        ) from None
     for key, problem in catalog.problems.items():
         say(f"{key}: {problem}")
     for warning in catalog.warnings:

@@ -25,6 +25,15 @@ def test_denied_access_names_the_nearest_owner(message_of, tmp_path, monkeypatch
     assert "chown -R 7:8" in message
 
 
+def test_denied_file_needs_no_change_of_its_folder(tmp_path):
+    (key := tmp_path / "key").touch()
+
+    message = described(error_of(errno.EACCES, key))
+
+    assert f"but {key} belongs to" in message
+    assert message.endswith(f"`chown {os.geteuid()}:{os.getegid()} FILE`")
+
+
 def test_read_only_folder_asks_for_a_volume():
     assert "mount a writable volume" in described(error_of(errno.EROFS, "/loki"))
 
