@@ -55,7 +55,8 @@ LINGER_S = 10
 
 SCRATCH_AGE_NS_MAX = DAY_NS
 """The scratch files of another instance id are removed at this age. They were ours
-under a former host name, or their compactor is gone."""
+under a former host name, or their compactor is gone. Files that are this far in the
+future are removed too, because they would outlast any delete request."""
 
 # Only these are removed, because Loki keeps its own files in the same parent folder.
 _SCRATCH_FILE = re.compile(r"-?\d+\.(parquet|arrows)")
@@ -328,11 +329,11 @@ class Compactor:
         if self.scratch is None:
             return
         shutil.rmtree(self.scratch, ignore_errors=True)  # the next round retries
-        oldest_ns = self.tools.clock.now_ns() - SCRATCH_AGE_NS_MAX
+        now_ns = self.tools.clock.now_ns()
         for path in chain(*map(self.scratch.parent.glob, ("*/*", "*/*/*"))):
             with contextlib.suppress(OSError):
-                is_ours = _SCRATCH_FILE.fullmatch(path.name)
-                if is_ours and path.stat().st_mtime_ns < oldest_ns:
+                is_stale = abs(now_ns - path.stat().st_mtime_ns) > SCRATCH_AGE_NS_MAX
+                if is_stale and _SCRATCH_FILE.fullmatch(path.name):
                     path.unlink()
 
     async def _find_tenants(self) -> None:

@@ -224,7 +224,8 @@ async def test_round_removes_only_old_merge_files_of_other_instance_ids(
 ):
     world.restart(scratch=tmp_path / "compactor" / "new-host")
     (other := tmp_path / "compactor" / "old-host").mkdir(parents=True)
-    for name, days in {"1.parquet": 2, "0.arrows": 2, "2.parquet": 0, "db": 2}.items():
+    ages = {"1.parquet": 2, "0.arrows": 2, "1.arrows": -400, "2.parquet": 0, "db": 2}
+    for name, days in ages.items():
         (other / name).touch()
         os.utime(other / name, ns=(world.clock.now_ns() - days * DAY,) * 2)
 
