@@ -6,6 +6,8 @@ Every command imports this module, so it imports only what every platform has.
 import os
 from pathlib import Path
 
+from loki_py.base.system.resources import mount_namespace
+
 VARIABLE = "LOKI_PY_IMAGE_FOLDERS"
 
 READY = b"ready"
@@ -23,4 +25,4 @@ def health_address() -> str:
     An abstract Unix socket needs no writable folder. Containers that share a network
     also share such names, so the name has the number of our mount namespace.
     """
-    return f"\0loki-py-health-{Path('/proc/self/ns/mnt').stat().st_ino}"
+    return f"\0loki-py-health-{mount_namespace()}"

@@ -1,8 +1,8 @@
 """Linux-specific system calls, each with a fallback for other systems.
 
-Each function checks at call time whether its call exists, so tests can simulate its
-absence. The fallbacks are meant for macOS, sandboxes and portable builds of Python, and
-are tested on Linux only.
+Besides `resources`, no other module makes such calls. Each function checks at call time
+whether its call exists, so tests can simulate its absence. The fallbacks are meant for
+macOS, sandboxes and portable builds of Python, and are tested on Linux only.
 """
 
 import ctypes

@@ -5,7 +5,7 @@ import re
 from pathlib import Path
 from typing import NamedTuple
 
-from loki_py.base.system.resources import lines_of
+from loki_py.base.system.resources import mount_table
 
 _ESCAPE = re.compile(r"\\([0-7]{3})")
 
@@ -28,7 +28,7 @@ def mount_of(folder: Path, root: Path = Path("/")) -> Mount:
     """Return the mount that has the folder, or would have it if it existed."""
     target = Path(os.path.realpath(folder))
     found = Mount(Path("/"), "/", "", is_read_only=False)
-    for line in lines_of(root / "proc/self/mountinfo"):
+    for line in mount_table(root):
         places, _, device = line.partition(" - ")
         source, name, options = map(_unescaped, places.split()[3:6])
         point = Path(name)

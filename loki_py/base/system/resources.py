@@ -1,4 +1,4 @@
-"""The cores and the memory that cgroups and the CPU affinity leave this process.
+"""The cores, memory and mounts that Linux gives this process.
 
 Every command imports this module, so it imports only what every platform has.
 """
@@ -81,6 +81,16 @@ def _cgroups(controller: str, root: Path) -> Iterator[Path]:
         inner = PurePosixPath(path.strip("/"))
         for each in (inner, *inner.parents):
             yield root / "sys/fs/cgroup" / mount / each
+
+
+def mount_table(root: Path) -> list[str]:
+    """Return a line for each mount that the process sees; see `mounts`."""
+    return lines_of(root / "proc/self/mountinfo")
+
+
+def mount_namespace() -> int:
+    """Return the number of our mount namespace. Raises: OSError."""
+    return Path("/proc/self/ns/mnt").stat().st_ino
 
 
 def lines_of(path: Path) -> list[str]:
