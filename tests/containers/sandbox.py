@@ -1,7 +1,7 @@
 """Run a server in namespaces and cgroups of its own, which end with it. Needs root.
 
-Its network has no link to any other. What it writes to /etc, /opt, /run and /var/lib is
-discarded, so a container engine changes nothing of the machine's set-up.
+Its network has no link to any other. What it writes to /etc, /opt, /run, /var/cache
+and /var/lib is discarded, so an engine changes nothing of the machine's set-up.
 """
 
 import contextlib
@@ -19,7 +19,9 @@ SET_UP = """
 umount -R /sys/fs/cgroup
 mount -t sysfs sysfs /sys
 {cgroups}
-for folder in /run /dev/shm /var/lib; do mount -t tmpfs tmpfs $folder; done
+for folder in /run /dev/shm /var/cache /var/lib; do
+    mount -t tmpfs tmpfs $folder
+done
 for folder in /etc /opt; do
     mkdir -p /run/upper$folder /run/work$folder
     mount -t overlay overlay $folder \
