@@ -229,7 +229,7 @@ def main() -> None:
     parser.add_argument("--streams", type=int, help="multiply the real logs")
     parser.add_argument("--repeat", type=int, default=3, help="runs of each scan")
     parser.add_argument("--seed", type=int, default=1)
-    parser.set_defaults(days=1, sparse=False)
+    parser.set_defaults(days=1, sparse=False, varied=False)
     add_server_options(parser)
     args = parser.parse_args()
     for name in args.phases:
