@@ -32,7 +32,7 @@ def default_directory(config: Config) -> str:
         _check_wal_is_named(folder, config)
         _check_wal_is_named(folder / "wal", config)
     folders.append(Path(default).absolute())  # the container may set its own workdir
-    return str(directory_among(folders, is_lokis=config.is_lokis))
+    return str(directory_among(folders, config))
 
 
 def _check_wal_is_named(wal: Path, config: Config) -> None:

@@ -25,12 +25,11 @@ _BOOKKEEPING = re.compile(r"@.*|\.journal|\.unfinished|volume-\w{26}|lost\+found
 _ANONYMOUS_VOLUME = re.compile(r"/volumes/[0-9a-f]{64}(/_data)?$")
 
 
-def directory_among(folders: Sequence[Path], *, is_lokis: bool) -> Path:
+def directory_among(folders: Sequence[Path], config: Config) -> Path:
     """Return the folder that has a store, or else the one for a new store.
 
     Args:
         folders: the usual folder, and then those of earlier images.
-        is_lokis: whether the settings were written for Loki.
 
     Raises: ConfigInvalid if several have data.
     """
@@ -45,14 +44,36 @@ def directory_among(folders: Sequence[Path], *, is_lokis: bool) -> Path:
         return found[0]
     usual, *others = folders
     for folder in others:
-        mount = mount_of(folder)
-        if mount == mount_of(usual) or mount.is_read_only or risk_of(folder):
-            continue
-        # Without Loki's settings, a volume with foreign files may be for an import.
-        is_free = _is_empty(folder) or _is_used(folder)
-        if is_lokis or (is_free and risk_of(usual)):
+        if _has_mounted_part(folder, config) or _is_meant(folder, usual, config):
             return folder
     return usual
+
+
+def _is_meant(folder: Path, usual: Path, config: Config) -> bool:
+    """Return whether the folder's volume is there to hold a new store."""
+    objects = Path(config.common.storage.filesystem.chunks_directory)
+    is_shared = config.is_clustered and objects.is_relative_to(folder)
+    if is_shared or mount_of(folder) == mount_of(usual) or not _can_keep_data(folder):
+        return False
+    # Without Loki's settings, a volume with foreign files may be for an import.
+    is_free = _is_empty(folder) or _is_used(folder)
+    return config.is_lokis or (is_free and bool(risk_of(usual)))
+
+
+def _has_mounted_part(folder: Path, config: Config) -> bool:
+    """Return whether a volume, as at `/loki/chunks`, needs this data directory."""
+    for name, configured in folders_of(config).items():
+        part = folder / name
+        is_default = configured == Path(config.common.path_prefix, name)
+        if is_default and mount_of(part).point == part and _can_keep_data(part):
+            is_ours = _is_empty(part) or any(part.glob("volume-*"))
+            if config.is_lokis or is_ours:
+                return True
+    return False
+
+
+def _can_keep_data(folder: Path) -> bool:
+    return not (mount_of(folder).is_read_only or risk_of(folder))
 
 
 def stores_in(folders: Sequence[Path]) -> list[Path]:

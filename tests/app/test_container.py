@@ -20,6 +20,7 @@ NAMED = "/var/lib/docker/volumes/logs/_data", "rw - ext4"
 ANONYMOUS = f"/var/lib/docker/volumes/{'0f' * 32}/_data", "rw - ext4"
 READ_ONLY = "/srv/loki", "ro,relatime - ext4"
 MEMORY = "/", "rw - tmpfs"
+OBJECTS_KEY = "common.storage.filesystem.chunks_directory"
 SEGMENT = "wal/0000000001.wal"
 
 
@@ -162,6 +163,25 @@ def test_store_on_the_volume_of_its_wal_needs_its_setting(container, wal):
     with pytest.raises(ConfigInvalid, match=f"/{wal}/loki-py has a store's data"):
         container.directory(like_loki=True)
     assert container.directory(setting, like_loki=True) == f"{wal}/loki-py"
+
+
+@pytest.mark.parametrize("like_loki", [False, True])
+@pytest.mark.parametrize("folder", ["loki", "usual/data"])
+def test_volume_with_only_the_objects_is_found(container, folder, like_loki):
+    container.mount({"usual": ANONYMOUS, f"{folder}/chunks": NAMED})
+    container.add_files(f"{folder}/chunks", f"volume-{'0' * 26}", "fake/packs/1")
+    named = f"{OBJECTS_KEY}={container.root / folder}/chunks"
+
+    assert container.directory(like_loki=like_loki) == folder
+    assert container.directory(named, like_loki=like_loki) == "usual"
+
+
+def test_members_do_not_use_the_volume_that_they_share(container):
+    container.mount({"usual": ANONYMOUS, "loki": NAMED})
+    ring = "common.ring.kvstore={store: etcd, etcd: {endpoints: ['127.0.0.1:1']}}"
+    shared = f"{OBJECTS_KEY}={container.root}/loki/chunks"
+
+    assert container.directory(ring, shared, like_loki=True) == "usual"
 
 
 def test_files_of_loki_are_left_for_an_import(container):

@@ -120,6 +120,22 @@ def test_upgrade_finds_the_lines_of_the_old_image(
         tenant.check_lines()
 
 
+def test_upgrade_finds_a_volume_with_only_the_objects(
+    engine, image, old_image, tenant, tmp_path
+):
+    os.chown(tmp_path, 10001, 10001)
+    mount = f"--volume={tmp_path}:/loki/chunks"
+    start(engine, mount, old_image, *LOKIS_ARGUMENTS)
+    tenant.push("web", ["flushed"])
+    tenant.request("/flush", "-XPOST")
+    stop(engine)
+
+    start(engine, mount, image, *LOKIS_ARGUMENTS)
+
+    tenant.check_lines()
+    assert AT_RISK in engine.log_of(NAME)
+
+
 def test_start_names_both_stores_of_the_old_image(engine, image, old_image, tenant):
     other = Tenant(engine, tenant.url)
     for owner, arguments in ((other, ()), (tenant, OPEN_ARGUMENTS)):
