@@ -6,4 +6,5 @@ carries `parcels`; large immutable objects travel by `references`. All share the
 
 Each other module has both ends of one kind of call: `pushes`, `reads`, `tails` and
 other `requests` go to the main process, and `scans`, `panels` and `packs` to workers.
+Scans also send `decisions`.
 """

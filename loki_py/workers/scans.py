@@ -1,15 +1,15 @@
-"""Have a worker fetch and evaluate a group of scan tasks; both ends.
+"""Have a worker fetch and evaluate a group of scan tasks, or decide rows; both ends.
 
 The caller has planned the tasks (`querier.exec.division`). It keeps their duplicate
 filter, which the worker calls back.
 """
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, NamedTuple, TypeAlias, cast
+from typing import Any, NamedTuple, TypeAlias, TypeVar, cast
 from zlib import crc32
 
 from loki_py.base.runtime.logs import logger_of
@@ -32,18 +32,23 @@ from loki_py.querier.exec.rows import fetch_rows
 from loki_py.querier.memory import OutOfBudget, QueryMemory, Reservation
 from loki_py.querier.plan.pack_fragments import PackReader, RowGroups
 from loki_py.querier.plan.planner import LeafScan, with_pushdown
+from loki_py.querier.plan.shapes import Decision, Outcome
 from loki_py.querier.plan.tasks import AccessPath, ScanTask
 from loki_py.querier.sources.federation import TenantLabels, with_tenants_apart
+from loki_py.querier.sources.pack_readers import CachingReader
 from loki_py.scan.digests import Digests
 from loki_py.scan.duplicates import DuplicateFilter
 from loki_py.scan.line_search import LineSearch
 from loki_py.scan.spec import Columns, ReadStats, Scan
+from loki_py.workers.decisions import SentDecision, SentOutcome
 from loki_py.workers.link import Link
 from loki_py.workers.parcels import Parcel
 from loki_py.workers.references import BuiltOnce, References, SentLists
 
 _Outcomes: TypeAlias = list[tuple[list[object], ReadStats]]
 """The partial results and the cost of each task."""
+
+T = TypeVar("T")
 
 _log = logger_of("workers")
 
@@ -64,47 +69,27 @@ class ScanDelegates:
         leaf, links = _SentLeaf(self.references, tenant, spec), [*self.links.values()]
         # Queries that need few workers should not all begin with the same one.
         first = crc32(ascii((tenant, spec.query.text)).encode()) % max(len(links), 1)
-        return [partial(leaf.start, link) for link in links[first:] + links[:first]]
+        return [_Worker(leaf, link) for link in links[first:] + links[:first]]
 
 
 class _SentLeaf:
-    """Sends the groups of one leaf, and what they have in common only once."""
+    """Packs the groups of one leaf, and what they have in common only once."""
 
     def __init__(self, references: References, tenant: str, spec: LeafSpec) -> None:
-        self._references, self._tenant = references, tenant
+        self._references = references
+        self.tenant = tenant
         self._leaf = BuiltOnce(_leaf_of, tenant, spec)
         self._lists = SentLists(BuiltOnce)
         self._filters: dict[object, BuiltOnce] = {}
 
-    def start(self, link: Link, group: Sequence[StartedTask]) -> "Future[bool]":
+    def pack(self, work: object) -> Parcel | None:
+        """Return None if no shared memory is left."""
         try:
-            tasks = [self._sent(each.task) for each in group]
-            parcel = self._references.pack((self._leaf, tasks), self._lists)
-        except OSError:  # no shared memory is left
-            (failed := Future[bool]()).set_result(False)
-            return failed
-        return link.submit(self._evaluate(link, group, parcel))
+            return self._references.pack((self._leaf, work), self._lists)
+        except OSError:
+            return None
 
-    async def _evaluate(
-        self, link: Link, group: Sequence[StartedTask], parcel: Parcel
-    ) -> bool:
-        try:
-            with link.lending(_LentFilters([each.task for each in group])) as filters:
-                found = await link.proxy(ScanCalls).evaluate(
-                    self._tenant, parcel, filters
-                )
-        except (LokiError, OSError) as error:
-            _log.debug("a worker has not evaluated its tasks", reason=str(error))
-            return False
-        for started, (partials, stats) in zip(group, found, strict=True):
-            streams, relabel = started.task.fragment.streams, started.task.relabel
-            streams = relabel(streams) if relabel else streams
-            started.partials = _with_streams(partials, streams)
-            started.stats.add(stats)
-        group[0].stats.shards += 1
-        return True
-
-    def _sent(self, task: ScanTask) -> "_SentTask":
+    def sent(self, task: ScanTask) -> "_SentTask":
         fragment, tombstones, relabel = task.fragment, None, None
         if matched := task.tombstones:
             streams = self._lists.of(fragment.streams)
@@ -123,6 +108,58 @@ class _SentLeaf:
             tombstones=tombstones,
             relabel=relabel,
         )
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class _Worker:
+    """A `division.Delegate`."""
+
+    leaf: _SentLeaf
+    link: Link
+
+    def evaluate(self, group: Sequence[StartedTask]) -> "Future[bool]":
+        parcel = self.leaf.pack([self.leaf.sent(each.task) for each in group])
+        return self.link.submit(self._evaluate(group, parcel))
+
+    def decide(self, decision: Decision, stats: ReadStats) -> "Future[Outcome | None]":
+        parcel = self.leaf.pack(SentDecision.of(decision))
+        return self.link.submit(self._decide(decision, parcel, stats))
+
+    async def _evaluate(
+        self, group: Sequence[StartedTask], parcel: Parcel | None
+    ) -> bool:
+        if parcel is None:
+            return False
+        link = self.link
+        try:
+            with link.lending(_LentFilters([each.task for each in group])) as filters:
+                found = await link.proxy(ScanCalls).evaluate(
+                    self.leaf.tenant, parcel, filters
+                )
+        except (LokiError, OSError) as error:
+            _log.debug("a worker has not evaluated its tasks", reason=str(error))
+            return False
+        for started, (partials, stats) in zip(group, found, strict=True):
+            streams, relabel = started.task.fragment.streams, started.task.relabel
+            streams = relabel(streams) if relabel else streams
+            started.partials = _with_streams(partials, streams)
+            started.stats.add(stats)
+        group[0].stats.shards += 1
+        return True
+
+    async def _decide(
+        self, decision: Decision, parcel: Parcel | None, stats: ReadStats
+    ) -> Outcome | None:
+        if parcel is None:
+            return None
+        try:
+            sent = await self.link.proxy(ScanCalls).decide(self.leaf.tenant, parcel)
+        except (LokiError, OSError) as error:
+            _log.debug("a worker has not decided its rows", reason=str(error))
+            return None
+        stats.add(sent.stats)
+        stats.shards += 1
+        return sent.restored(decision)
 
 
 class _SentTask(NamedTuple):
@@ -168,16 +205,22 @@ class ScanCalls:
 
     link: Link
     references: References
-    reader: PackReader
+    reader: CachingReader
     executor: QueryExecutor
     memory: QueryMemory
 
     async def evaluate(self, tenant: str, parcel: Parcel, filters: int) -> _Outcomes:
+        return await self._serve(tenant, partial(self._evaluate, parcel, filters))
+
+    async def decide(self, tenant: str, parcel: Parcel) -> SentOutcome:
+        return await self._serve(tenant, partial(self._decide, parcel))
+
+    async def _serve(self, tenant: str, work: Callable[[QueryContext], T]) -> T:
         """Raises: Overloaded without waiting for memory, which the caller may hold."""
 
-        async def attempt(memory: Reservation) -> _Outcomes:
+        async def attempt(memory: Reservation) -> T:
             with Job(tenant), QueryContext(tenant, memory=memory) as context:
-                run = partial(self._run, context, parcel, filters)
+                run = partial(work, context)
                 try:
                     return await self.executor.coordinate_served(tenant, run)
                 except OutOfBudget:
@@ -185,7 +228,9 @@ class ScanCalls:
 
         return await self.memory.run(tenant, attempt)
 
-    def _run(self, context: QueryContext, parcel: Parcel, filters: int) -> _Outcomes:
+    def _evaluate(
+        self, parcel: Parcel, filters: int, context: QueryContext
+    ) -> _Outcomes:
         (leaf, search), sent = self.references.unpack(parcel)
         threads = self.executor.threads_of(context.tenant)
         proxy = self.link.proxy(_LentFilters, filters)
@@ -194,17 +239,37 @@ class ScanCalls:
             task = sent[number].restored(
                 leaf.scan, search, self.reader, _CallersFilter(self.link, proxy, number)
             )
-            started = StartedTask(task, 0)
-            if task.fragment.waits:
-                started.fetched = fetch_rows(task, leaf.scan.columns, started.stats)
-            return started
+            return _started(leaf.scan, task)
 
         waits = any(each.pack for each in sent) and self.reader.waits
         group = [*(threads.fetchers.map if waits else map)(fetched, range(len(sent)))]
-        evaluate = partial(Evaluation(leaf, context).run, group)
-        if not threads.run_if_free(evaluate):
-            context.result_of(threads.runners.submit(evaluate))
+        self._compute(context, partial(Evaluation(leaf, context).run, group))
         return [(_with_streams(each.partials, ()), each.stats) for each in group]
+
+    def _decide(self, parcel: Parcel, context: QueryContext) -> SentOutcome:
+        (leaf, _), sent = self.references.unpack(parcel)
+        threads = self.executor.threads_of(context.tenant)
+        stats = ReadStats()
+        decision: Decision = sent.restored(leaf.scan, self.reader)
+        waits = decision.parts[0].groups.waits
+        pool = threads.fetchers if waits else threads.runners
+        outcome = context.result_of(pool.submit(decision.run, stats))
+        tasks = [
+            ScanTask(rows, AccessPath.SHAPES, decision.step.columns)
+            for rows in outcome.found.values()
+        ]
+        group = [*(pool.map if waits else map)(partial(_started, leaf.scan), tasks)]
+        if group:
+            self._compute(context, partial(Evaluation(leaf, context).run, group))
+        for part, started in zip(outcome.found, group, strict=True):
+            outcome.partials[part] = started.partials
+            stats.add(started.stats)
+        return SentOutcome.of(decision, outcome, stats)
+
+    def _compute(self, context: QueryContext, work: Callable[[], None]) -> None:
+        threads = self.executor.threads_of(context.tenant)
+        if not threads.run_if_free(work):
+            context.result_of(threads.runners.submit(work))
 
 
 @dataclass(frozen=True, slots=True)
@@ -265,6 +330,13 @@ def _leaf_of(tenant: str, spec: LeafSpec) -> tuple[LeafScan, LineSearch | None]:
     leaf = plan.leaves[spec.leaf]
     search = with_search(leaf.scan).search
     return LeafScan(leaf.scan, leaf.evaluator, plan.early_stop), search
+
+
+def _started(scan: Scan, task: ScanTask) -> StartedTask:
+    started = StartedTask(task, 0)
+    if task.fragment.waits:
+        started.fetched = fetch_rows(task, scan.columns, started.stats)
+    return started
 
 
 def _with_streams(

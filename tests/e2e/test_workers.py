@@ -197,9 +197,7 @@ def test_divided_scans_and_flushes_give_the_results_of_one_process(server):
                 asked = {"limit": 1_000 + step, "step": step}
                 wanted, found = (query(s, tenant, text, **asked) for s in stores)
                 assert found["result"] == wanted["result"] != []
-                stats = found["stats"]["summary"]
-                is_small = text == SIFTED and stats["totalLinesProcessed"] < 40_000
-                assert is_small or stats["shards"] > 0, (tenant, text)
+                assert found["stats"]["summary"]["shards"] > 0, (tenant, text)
 
     with Server(SETTINGS) as alone:
         alone.start()
@@ -214,6 +212,37 @@ def test_divided_scans_and_flushes_give_the_results_of_one_process(server):
         for each in stores:
             call(each, "POST", "/compactor/run", closed="true")
         compare(step=20)
+
+
+@pytest.mark.parametrize("hot_tier_size", ["1GB", "0B"])
+def test_rows_that_shapes_decide_are_divided_and_cached(hot_tier_size):
+    def line_of(n):
+        return f'{{"status":{500 + n % 3},"id":"{sha256(b"%d" % n).hexdigest()[:32]}"}}'
+
+    def counted(server, **asked):
+        found = query(server, None, QUERIES[0], **asked)
+        counts = {
+            series["metric"]["status"]: sum(int(n) for _, n in series["values"])
+            for series in found["result"]
+        }
+        assert counts == {"500": 80_000, "501": 80_000, "502": 80_000}
+        return found["stats"]
+
+    with Server(TWO | {"ingester.hot_tier_size": hot_tier_size}) as server:
+        server.start()
+        for numbers in (range(n, n + 60_000) for n in range(1, 240_000, 60_000)):
+            entries = [(START_NS + n * 10**6, line_of(n)) for n in numbers]
+            with Api(server.port) as api:
+                assert api.push([({"app": "a"}, entries)]).status == 204
+            call(server, "POST", "/flush")
+
+        first = counted(server)
+        wider = counted(server, start=START_NS - 600 * NS_PER_S)
+
+    assert first["skipped"]["lines"]["promoted"] == 240_000
+    assert first["summary"]["shards"] == 2
+    assert wider["cache"]["result"]["entriesFound"] == 4
+    assert wider["summary"]["shards"] == 0
 
 
 def test_block_file_that_workers_cannot_open_is_flushed_by_the_main_process():

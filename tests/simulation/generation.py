@@ -159,6 +159,7 @@ SHAPE_THRESHOLDS = {
     "querier.plan.shapes.JOINED_ROWS_MAX": (50, 150_000),
     "querier.sources.pack_readers.SHAPES_BYTES_MAX": (20_000, 1 << 27),
     "shaping.shaper.FEW_SHAPES": (1, 8, 128),
+    "querier.exec.division.DECIDED_ROWS_MAX": (10, 100),
 }
 """With these, small packs have shapes and sidecars, and log queries use them too."""
 

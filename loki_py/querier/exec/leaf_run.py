@@ -24,6 +24,7 @@ from loki_py.cluster.peer_fragments import PeerFragment
 from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.division import Delegate, Delegates, Division
 from loki_py.querier.exec.evaluation import Evaluation, StartedTask
+from loki_py.querier.exec.planning import Planning
 from loki_py.querier.exec.rows import fetch_rows
 from loki_py.querier.exec.task_queue import TaskQueue
 from loki_py.querier.plan.explain import TASKS_LISTED_MAX
@@ -145,7 +146,8 @@ class LeafRun:
         self._division = Division(threads.delegates, context.tenant, leaf.spec)
         self._threads_count = threads.runners_count * self._division.processes_count
         pool_for = partial(threads.for_planning, stops_early=leaf.stops_early)
-        self._queue = TaskQueue(leaf, context, pool_for, self.stats)
+        planning = Planning(context, self._division, pool_for, self.stats)
+        self._queue = TaskQueue(leaf, planning)
         self._evaluation = Evaluation(leaf, context)
         self._fetching: deque[_Fetching] = deque()
         self._evaluating: deque[_Evaluating] = deque()
@@ -339,7 +341,7 @@ class LeafRun:
         is_cheap = _is_cheap([each.task for each in group])
         if delegate and not is_cheap:
             self._evaluating.append(
-                _Evaluating(group, delegate(group), is_delegated=True)
+                _Evaluating(group, delegate.evaluate(group), is_delegated=True)
             )
             return
         future, evaluate = None, partial(self._evaluation.run, group)

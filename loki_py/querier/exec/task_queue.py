@@ -3,17 +3,20 @@
 import heapq
 import math
 from bisect import insort
-from collections.abc import Callable, Iterable
-from concurrent.futures import Executor, Future
-from dataclasses import dataclass
-from itertools import count
+from collections.abc import Iterable, Iterator
+from itertools import count, islice
 from operator import attrgetter
+from typing import NamedTuple
 
-from loki_py.querier.context import QueryContext
+from loki_py.querier.exec.planning import Planning
 from loki_py.querier.plan.planner import LeafScan
-from loki_py.querier.plan.tasks import Planned, ScanTask, UnopenedPacks, UnsplitRows
-from loki_py.scan.fragments import Fragment
-from loki_py.scan.spec import ReadStats
+from loki_py.querier.plan.tasks import (
+    Queued,
+    ScanTask,
+    UndecidedRows,
+    UnopenedPacks,
+    UnsplitRows,
+)
 
 PACKS_AHEAD_MAX = 16
 """Maximum number of packs whose footers, filters and rollups are fetched at once."""
@@ -25,52 +28,35 @@ doubles with each opened pack, up to PACKS_AHEAD_MAX."""
 GROUPS_AHEAD_MIN = 2
 """At least this many `UnopenedPacks` are planned at once, whatever their size."""
 
-_Queued = ScanTask | UnsplitRows
+_Opened = ScanTask | UnsplitRows
 _PLACE = attrgetter("place")
 
 
-@dataclass(slots=True)
-class _Unopened:
-    """Queued packs that have not been turned into tasks yet.
-
-    Attributes:
-        stats: the cost of planning them; None until they are scheduled for planning.
-        planned: the future of the planning, if it runs on another thread.
-    """
+class _Unopened(NamedTuple):
+    """Queued packs that have not been turned into tasks yet."""
 
     packs: UnopenedPacks
     place: tuple[int, float]
-    stats: ReadStats | None = None
-    planned: "Future[Planned] | None" = None
 
 
 class TaskQueue:
-    """The tasks that have not started. Used only by the leaf's coordinator thread.
+    """The tasks that have not started. Used only by the leaf's coordinator thread."""
 
-    Args:
-        pool_for: returns the thread pool that plans a pack ahead of time, or None to
-            plan the pack when the scan reaches it.
-        stats: accumulates the cost of planning.
-    """
-
-    def __init__(
-        self,
-        leaf: LeafScan,
-        context: QueryContext,
-        pool_for: Callable[[Fragment], Executor | None],
-        stats: ReadStats,
-    ) -> None:
-        self._leaf, self._context, self._stats = leaf, context, stats
-        self._pool_for = pool_for
-        self._tasks: list[tuple[int, float, int, _Queued]] = []
+    def __init__(self, leaf: LeafScan, planning: Planning) -> None:
+        self._leaf = leaf
+        self._planning = planning
+        self._tasks: list[tuple[int, float, int, _Opened]] = []
         self._sequence = count()
         self._packs: list[_Unopened] = []
         self._packs_ahead = PACKS_AHEAD_FIRST if leaf.stops_early else PACKS_AHEAD_MAX
 
-    def add(self, planned: Iterable[_Queued | UnopenedPacks]) -> None:
+    def add(self, planned: Iterable[Queued | UndecidedRows]) -> None:
         """Add items; at equal timestamps, those of ingesters count as newer."""
         of_packs = math.inf if self._leaf.scan.newest_first else -1
         for each in planned:
+            if isinstance(each, UndecidedRows):
+                self.add(self._planning.decided(each, self._following()))
+                continue
             bound = self._leaf.bound_of(each.fragment)
             rank = of_packs if each.rank is None else each.rank
             if isinstance(each, UnopenedPacks):
@@ -98,24 +84,15 @@ class TaskQueue:
 
     @property
     def is_pack_ready(self) -> bool:
-        first = self._packs[0]
-        return first.stats is not None and (not first.planned or first.planned.done())
+        return self._planning.is_ready(self._packs[0].packs)
 
     def open_pack(self) -> None:
         """Replace the next packs by the result of planning them."""
         self.open_ahead()
-        first = self._packs.pop(0)
-        assert first.stats is not None
-        self._context.checkpoint()
-        if first.planned:
-            planned = self._context.result_of(first.planned)
-        else:
-            planned = first.packs.tasks(first.stats)
-        self.add(planned)
-        self._stats.add(first.stats)
+        self.add(self._planning.take(self._packs.pop(0).packs))
         self._packs_ahead = min(2 * self._packs_ahead, PACKS_AHEAD_MAX)
 
-    def peek(self) -> _Queued:
+    def peek(self) -> _Opened:
         """Return the next item; not valid while `is_at_pack`."""
         return self._tasks[0][-1]
 
@@ -123,8 +100,7 @@ class TaskQueue:
         heapq.heappop(self._tasks)
 
     def cancel(self) -> None:
-        for planned in filter(None, (each.planned for each in self._packs)):
-            planned.cancel()
+        self._planning.cancel()
 
     def open_ahead(self) -> None:
         """Start to plan the next packs."""
@@ -133,7 +109,9 @@ class TaskQueue:
             if ahead >= self._packs_ahead and position >= GROUPS_AHEAD_MIN:
                 break
             ahead += each.packs.count
-            if each.stats is None:
-                pool, each.stats = self._pool_for(each.packs.fragment), ReadStats()
-                if pool is not None:
-                    each.planned = pool.submit(each.packs.tasks, each.stats)
+            self._planning.start(each.packs)
+
+    def _following(self) -> Iterator[UnopenedPacks]:
+        """Yield the next packs that the scan is likely to need."""
+        count = self._packs_ahead if self._leaf.stops_early else None
+        return (each.packs for each in islice(self._packs, count))

@@ -17,6 +17,7 @@ from loki_py.chunks.pack.selection import PackSelection, intersected
 from loki_py.chunks.pack.sidecar import FILE_SHIFT, Sidecar
 from loki_py.index.files import PackRef
 from loki_py.model.batch import EntryBatch, Rows, StreamIndex, joined_arrays
+from loki_py.model.labels import LabelSet
 from loki_py.model.runs import StreamRuns
 from loki_py.querier.plan.pack_fragments import PackFragment, PackReader, PackScan
 from loki_py.scan.fragments import Fragment, FragmentGroup
@@ -71,7 +72,7 @@ class HotFlush:
                 return None
             ref, sidecar = opened
             if len(segments := runs.segments_in(sidecar)):
-                copy = _HotPack(ref, sidecar, runs, segments)
+                copy = HotPack(path, ref, sidecar, runs, segments)
                 scan = PackScan(sidecars, copy, *first.scan_span, copy)
                 packs += PackFragment.all_of(scan)
         return packs
@@ -136,14 +137,18 @@ class _Runs:
         return np.flatnonzero(nearest == run)
 
 
-class _HotPack:
-    """Some segments of one pack: its `Chunks`, and their `LocalCopy`."""
+class HotPack:
+    """Some segments of one pack: its `Chunks`, and their `LocalCopy`.
+
+    Attributes:
+        path: that of the sidecar.
+    """
 
     def __init__(
-        self, ref: PackRef, sidecar: Sidecar, runs: _Runs, segments: Rows
+        self, path: str, ref: PackRef, sidecar: Sidecar, runs: _Runs, segments: Rows
     ) -> None:
         self.packs = [ref]
-        self.streams = next(iter(runs.fragments.values())).streams
+        self.path = path
         self._runs = runs
         run, first, rows = (each.take(segments) for each in sidecar.segments)
         self._run = runs.numbers.searchsorted(run)
@@ -162,6 +167,10 @@ class _HotPack:
         self._chunks = own.stream[chunks], np.array(numbers)
         totals = oldest_ns.min(), newest_ns.max(), len(chunks), rows.sum(), 0
         self.totals: Rows = np.array(totals)[:, None]
+
+    @property
+    def streams(self) -> Sequence[LabelSet]:
+        return next(iter(self._runs.fragments.values())).streams
 
     def chunks_count_of(self, _pack: int, /) -> int:
         return len(self._chunks[0])

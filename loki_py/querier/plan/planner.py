@@ -37,7 +37,9 @@ from loki_py.querier.plan.replicas import without_copies
 from loki_py.querier.plan.rollups import counted_together, rolled_up, with_levels
 from loki_py.querier.plan.sampling import Sampling
 from loki_py.querier.plan.shapes import (
+    Decision,
     Left,
+    Outcome,
     Shaped,
     ShapeStep,
     decided_together,
@@ -45,10 +47,11 @@ from loki_py.querier.plan.shapes import (
 from loki_py.querier.plan.tasks import (
     AccessPath,
     Planned,
+    Queued,
     ScanTask,
     TenantFragments,
+    UndecidedRows,
     UnopenedPacks,
-    UnsplitRows,
 )
 from loki_py.querier.plan.tombstones import TombstoneFilter
 from loki_py.scan.duplicates import DuplicateFilter
@@ -223,9 +226,7 @@ class Planner:
                 shaped += parts
             else:
                 tasks += self._line_tasks(groups, stats)
-        for groups in step.all_sifted(shaped, stats) if step else ():
-            tasks += self._line_tasks(groups, stats)
-        return self._coalesced(tasks)
+        return self._sifted(shaped, stats, tasks) if shaped else self._coalesced(tasks)
 
     def _local_tasks(
         self, recent: Mapping[int, Fragment], stats: ReadStats
@@ -296,12 +297,12 @@ class Planner:
         return [*tasks, *rest]
 
     def _row_tasks(self, packs: Sequence[RowGroups], stats: ReadStats) -> Planned:
-        planned: list[ScanTask | UnsplitRows | UnopenedPacks] = []
+        planned: list[Queued | UndecidedRows] = []
         unshaped: list[ScanTask] = []
         by_use: dict[bool, list[Shaped]] = {False: [], True: []}
         for groups in (self._pruned(each, stats) for each in packs):
             if self._leaf.stops_early:
-                planned += self._portions.unsplit(groups, self._row_groups_task, stats)
+                planned += self._portions.unsplit(groups, self._row_groups_task)
                 continue
             replaces_lines, parts = self._shaped(groups)
             by_use[replaces_lines] += parts
@@ -332,32 +333,51 @@ class Planner:
             return False, step.divided(groups)
         return True, step.divided(groups, replaces_lines=True, excluded=is_filtered)
 
-    def _sifted(self, parts: Sequence[Shaped], stats: ReadStats) -> Planned:
+    def _sifted(
+        self, parts: Sequence[Shaped], _: ReadStats, others: Sequence[ScanTask] = ()
+    ) -> Planned:
+        """Plan the rows that may pass; their tasks are coalesced with `others`."""
+
+        def tasks_of(outcome: Outcome, stats: ReadStats) -> list[ScanTask]:
+            return self._coalesced([*others, *self._left_tasks(outcome.left, stats)])
+
         assert self._shapes is not None
-        return self._left_tasks(self._shapes.sifted(parts, stats), stats)
+        return [UndecidedRows(Decision(self._shapes, parts), tasks_of)]
 
     def _replaced(self, parts: Sequence[Shaped], stats: ReadStats) -> Planned:
-        """Return tasks for the rows whose shapes replace their lines, and the rest."""
         step = self._shapes
         assert step is not None
         whole = [ScanTask(p.groups, AccessPath.SHAPES, step.columns) for p in parts]
         task_of = dict(zip(parts, self._cached(whole, stats), strict=True))
-        found, left = step.replaced([p for p in parts if not task_of[p].partial], stats)
+        uncached = [part for part in parts if not task_of[part].partial]
+        decision = Decision(step, uncached, replaces_lines=True)
+        return [UndecidedRows(decision, partial(self._replaced_tasks, task_of))]
+
+    def _replaced_tasks(
+        self, task_of: Mapping[Shaped, ScanTask], outcome: Outcome, stats: ReadStats
+    ) -> list[ScanTask]:
+        """Return tasks for the rows whose shapes replace their lines, and the rest."""
         tasks = []
+        left = {}
         for part, task in task_of.items():
             if task.partial:
                 tasks.append(task)
                 left[part] = part.rest.take(slice(0))
-            elif rows := found.get(part):
-                key = b"" if left[part] else task.cache_key  # it names all the rows
-                if rows.rows_max or key:
-                    tasks.append(replace(task, fragment=rows, cache_key=key))
-        return [*tasks, *self._left_tasks({part: left[part] for part in parts}, stats)]
+                continue
+            left[part] = outcome.left[part]
+            key = b"" if left[part] else task.cache_key  # it names all the rows
+            if (partials := outcome.partials.get(part)) is not None:
+                if key and self._leaf.cache:
+                    self._leaf.cache.store(task, partials, stats)
+                tasks += map(task.with_result, partials)
+            elif (rows := outcome.found.get(part)) and (rows.rows_max or key):
+                tasks.append(replace(task, fragment=rows, cache_key=key))
+        return [*tasks, *self._coalesced(self._left_tasks(left, stats))]
 
     def _left_tasks(self, left: Left, stats: ReadStats) -> list[ScanTask]:
         assert self._shapes is not None
         packs = self._shapes.by_pack(left)
-        return self._coalesced([t for p in packs for t in self._line_tasks(p, stats)])
+        return [task for pack in packs for task in self._line_tasks(pack, stats)]
 
     def _line_tasks(self, groups: RowGroups, stats: ReadStats) -> list[ScanTask]:
         if not groups.rows:

@@ -10,8 +10,14 @@ import numpy.typing as npt
 
 from loki_py.model.batch import Rows
 from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups
-from loki_py.querier.plan.shapes import ShapeStep
-from loki_py.querier.plan.tasks import ScanTask, UnsplitRows
+from loki_py.querier.plan.shapes import Decision, Outcome, Shaped, ShapeStep
+from loki_py.querier.plan.tasks import (
+    Planned,
+    Queued,
+    ScanTask,
+    UndecidedRows,
+    UnsplitRows,
+)
 from loki_py.scan.spec import ReadStats
 
 TaskOf = Callable[[RowGroups], ScanTask]
@@ -63,15 +69,15 @@ class Portions:
     _rows_needed: int = 0
     _goes_far: bool = False
 
-    def unsplit(
-        self, groups: RowGroups, task_of: TaskOf, stats: ReadStats
-    ) -> list[UnsplitRows]:
+    def unsplit(self, groups: RowGroups, task_of: TaskOf) -> Planned:
         """Return the rows of a pack that was opened, possibly ahead of the scan."""
         is_small = groups.rows_max <= SMALL_ROWS_MAX
         is_likely_read = self._are_rare or (groups.waits and self.searches and is_small)
         rows_count = max(self._rows_needed, self.limit)
-        sifted = self._sifted(groups, rows_count, stats) if is_likely_read else None
-        return self._unsplit(sifted or groups, task_of, 0, is_sifted=sifted is not None)
+        parts = self._to_sift(groups, rows_count) if is_likely_read else None
+        is_sifted = parts is not None
+        plan = partial(self._unsplit, task_of=task_of, rows_min=0, is_sifted=is_sifted)
+        return self._sifted(parts, plan) if parts else plan(groups)
 
     def is_likely_sifted(self, pack: PackFragment) -> bool:
         is_selective = self.searches or self._are_rare
@@ -107,16 +113,27 @@ class Portions:
         stats: ReadStats,
         *,
         is_sifted: bool,
-    ) -> Sequence[ScanTask | UnsplitRows]:
+    ) -> Planned:
         self._rows_needed = max(self._rows_needed, rows_count)
         if stats.block_rows >= TRIED_ROWS_MIN and rows_count >= FAR_ROWS_MIN:
             self._goes_far = True
         rows_count = max(rows_count, rows_min, 1)
-        if not is_sifted and (sifted := self._sifted(groups, rows_count, stats)):
-            if not sifted.rows:
-                return []
-            groups = sifted
-            is_sifted = True
+        parts = [] if is_sifted else self._to_sift(groups, rows_count)
+        is_sifted = parts is not None
+        plan = partial(
+            self._portion, task_of, rows_min, rows_count, is_sifted=is_sifted
+        )
+        return self._sifted(parts, plan) if parts else plan(groups)
+
+    def _portion(
+        self,
+        task_of: TaskOf,
+        rows_min: int,
+        rows_count: int,
+        groups: RowGroups,
+        *,
+        is_sifted: bool,
+    ) -> Sequence[Queued]:
         leading, rest = self._leading(groups, rows_count)
         size_bytes = self.task_bytes if rows_min else self.task_bytes // 2
         tasks = [*map(task_of, leading.split(size_bytes))]
@@ -132,9 +149,20 @@ class Portions:
         return groups.split_leading(own_count, newest_first=self.newest_first)
 
     def _sifted(
-        self, groups: RowGroups, rows_count: int, stats: ReadStats
-    ) -> RowGroups | None:
-        """Return the rows that may match; None if sifting them does not pay yet."""
+        self, parts: Sequence[Shaped], plan: Callable[[RowGroups], Sequence[Queued]]
+    ) -> Planned:
+        """Apply `plan` to the rows of one pack that may match."""
+        step = self.shapes
+        assert step is not None
+
+        def tasks_of(outcome: Outcome, _: ReadStats) -> Sequence[Queued]:
+            [groups] = step.by_pack(outcome.left)
+            return plan(groups) if groups.rows else []
+
+        return [UndecidedRows(Decision(step, parts), tasks_of)]
+
+    def _to_sift(self, groups: RowGroups, rows_count: int) -> list[Shaped] | None:
+        """Return the parts that are worth sifting; None if it is too early to tell."""
         step = self.shapes
         if step is None or not (groups.rows and groups.rows.footer.shapes):
             return None
@@ -157,9 +185,7 @@ class Portions:
             return None
         parts = step.divided(groups)
         shaped_bytes = sum(part.groups.line_bytes_max for part in parts)
-        if shaped_bytes <= SIFTED_BYTES_MIN:
-            return groups
-        return step.all_sifted(parts, stats)[0]
+        return parts if shaped_bytes > SIFTED_BYTES_MIN else []
 
     @cached_property
     def _rates(self) -> tuple[Rows, Rows, npt.NDArray[np.float64], dict[str, int]]:

@@ -6,7 +6,7 @@ damaged block, and rows for which a stage is unknown, are left to be read.
 """
 
 from collections.abc import Collection, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from itertools import chain, groupby, pairwise
 from typing import NamedTuple, TypeAlias
 
@@ -70,6 +70,25 @@ class Shaped(NamedTuple):
 
 Left: TypeAlias = dict[Shaped, PackSelection]
 """For each part, those of its `groups` that must still be read."""
+
+
+@dataclass(frozen=True, slots=True)
+class Outcome:
+    """What shapes have shown of some parts.
+
+    Attributes:
+        found: the rows whose lines are not needed.
+        partials: their partial results instead, if another process has found them.
+    """
+
+    left: Left = field(default_factory=dict)
+    found: dict[Shaped, ShapedRows] = field(default_factory=dict)
+    partials: dict[Shaped, Sequence[object]] = field(default_factory=dict)
+
+    def update(self, other: "Outcome") -> None:
+        self.left.update(other.left)
+        self.found.update(other.found)
+        self.partials.update(other.partials)
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,29 +179,19 @@ class ShapeStep:
             stats.rows_sifted += part.groups.rows_max - left[part].rows_max
         return left
 
-    def all_sifted(self, parts: Sequence[Shaped], stats: ReadStats) -> list[RowGroups]:
-        """Return what may pass of each pack that was `divided`."""
-        left: Left = {}
-        for some in decided_together(parts):
-            checkpoint()
-            left |= self.sifted(some, stats)
-        return [*self.by_pack(left)]
-
-    def replaced(
-        self, parts: Sequence[Shaped], stats: ReadStats
-    ) -> tuple[dict[Shaped, ShapedRows], Left]:
+    def replaced(self, parts: Sequence[Shaped], stats: ReadStats) -> Outcome:
         """Return the rows whose lines are not needed, and the rows to read."""
         sizes = (self._metadata_bytes_of(part.groups.rows) for part in parts)
         if max(sizes, default=0) > METADATA_BYTES_MAX:
-            return {}, self.sifted(parts, stats)
+            return Outcome(self.sifted(parts, stats))
         left, located = _located(parts, stats, is_needed=self.is_needed)
         if not located:
-            return {}, left
+            return Outcome(left)
         shapes, streams, stream = _joined(located.values())
         try:
             known, fields, unknown = self.query.decided(shapes, streams, stream)
         except (CorruptData, TemplatesTooLarge):
-            return {}, left
+            return Outcome(left)
         # `_shaped_rows` sets the times.
         whole = EntryBatch(streams, stream.take(known), known, None, fields=fields)
         found = {}
@@ -198,7 +207,7 @@ class ShapeStep:
                 found[part] = self._shaped_rows(part, own, batch, row, is_read)
                 stats.rows_sifted -= found[part].rows_max
             stats.rows_sifted += part.groups.rows_max - left[part].rows_max
-        return found, left
+        return Outcome(left, found)
 
     def by_pack(self, left: Left) -> Iterator[RowGroups]:
         """Yield what is left of each pack, with the `rest` of its parts."""
@@ -243,14 +252,41 @@ class ShapeStep:
         return excerpt.plain_bytes + VALUE_BYTES * len(names) * rows.rows_stored
 
 
-def decided_together(parts: Sequence[Shaped]) -> Iterator[list[Shaped]]:
+@dataclass(frozen=True, slots=True)
+class Decision:
+    """The work of sifting some parts, or of replacing their lines."""
+
+    step: ShapeStep
+    parts: Sequence[Shaped]
+    replaces_lines: bool = False
+
+    def split(self, rows_max: int) -> "list[Decision]":
+        groups = decided_together(self.parts, rows_max)
+        return [replace(self, parts=some) for some in groups]
+
+    def run(self, stats: ReadStats) -> Outcome:
+        """Blocking; raises DataUnreadable or Unavailable."""
+        outcome = Outcome()
+        for some in decided_together(self.parts):
+            checkpoint()
+            if self.replaces_lines:
+                outcome.update(self.step.replaced(some, stats))
+            else:
+                outcome.left.update(self.step.sifted(some, stats))
+        return outcome
+
+
+def decided_together(
+    parts: Sequence[Shaped], rows_max: int | None = None
+) -> Iterator[list[Shaped]]:
     """Yield consecutive parts in groups of limited size."""
+    rows_max = rows_max or JOINED_ROWS_MAX
     group: list[Shaped] = []
     rows = size_bytes = 0
     for part in parts:
         rows += part.groups.rows_max
         size_bytes += part.ref.unpacked_bytes
-        if group and (rows > JOINED_ROWS_MAX or size_bytes > JOINED_BYTES_MAX):
+        if group and (rows > rows_max or size_bytes > JOINED_BYTES_MAX):
             yield group
             group = []
             rows = part.groups.rows_max

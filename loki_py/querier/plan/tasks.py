@@ -1,7 +1,7 @@
 """The planner's input and output: a tenant's fragments, and scan tasks."""
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
 import numpy as np
@@ -15,6 +15,7 @@ from loki_py.model.tombstones import NO_TOMBSTONES, StreamTombstones, Tombstones
 from loki_py.querier.plan.hot_flushes import Sidecars
 from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups
 from loki_py.querier.plan.shaped_rows import ShapedRows
+from loki_py.querier.plan.shapes import Decision, Outcome
 from loki_py.scan.duplicates import DuplicateFilter
 from loki_py.scan.fragments import Fragment
 from loki_py.scan.spec import Columns, ReadStats
@@ -76,7 +77,7 @@ class ScanTask:
         tombstones: drops the deleted and expired rows.
         relabel: see `TenantFragments`.
         cache_key: the key of the partial result in the cache; b"" if it is not cached.
-        partial: returns the partial result, for CACHED and ROLLUP.
+        partial: returns the partial result, if no rows need to be read.
         rank: the place of an ingester's fragment among those of the scan. It orders
             entries with equal timestamps.
     """
@@ -94,6 +95,9 @@ class ScanTask:
     @property
     def has_filters(self) -> bool:
         return bool(self.duplicates or self.tombstones or self.relabel)
+
+    def with_result(self, result: object) -> "ScanTask":
+        return replace(self, partial=lambda: result)
 
     def filtered(self, runs: StreamRuns) -> npt.NDArray[np.bool_]:
         """Mark the runs whose rows must pass the tombstones or the duplicate filter."""
@@ -132,7 +136,7 @@ class UnsplitRows:
     """
 
     fragment: RowGroups
-    split: "Callable[[int, ReadStats], Sequence[ScanTask | UnsplitRows]]"
+    split: "Callable[[int, ReadStats], Planned]"
     rows_min: int = 0
     rank = None
 
@@ -155,4 +159,19 @@ class UnopenedPacks:
     rank: int | None = None
 
 
-Planned = Sequence[ScanTask | UnsplitRows | UnopenedPacks]
+Queued = ScanTask | UnsplitRows | UnopenedPacks
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class UndecidedRows:
+    """Rows whose tasks depend on their shapes; any process may run the decision."""
+
+    decision: Decision
+    tasks_of: Callable[[Outcome, ReadStats], Sequence[Queued]]
+
+    def tasks(self, stats: ReadStats) -> Sequence[Queued]:
+        """Run the decision on this thread."""
+        return self.tasks_of(self.decision.run(stats), stats)
+
+
+Planned = Sequence[Queued | UndecidedRows]
