@@ -43,7 +43,7 @@ OTHER_INSTALLERS = {
 STEP_S_MAX = 600
 
 _FROM_CONDA_FORGE = """
-import asyncio, sys
+import asyncio, os, sys
 library, prefix, *packages = sys.argv[1:]
 sys.path.insert(0, library)
 import rattler
@@ -53,6 +53,7 @@ async def install():
         virtual_packages=rattler.VirtualPackage.detect())
     await rattler.install(records, prefix, cache_dir=f"{library}/packages", show_progress=False)
 asyncio.run(install())
+os._exit(0)  # the threads of rattler can abort a normal exit
 """  # noqa: E501
 
 
