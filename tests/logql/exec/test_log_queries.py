@@ -37,6 +37,28 @@ def test_timestamp_ties_keep_arrival_order_forward_and_reverse_it_backward():
     assert backward == {(("app", "a"),): [(1, "z"), (1, "y"), (1, "x")]}
 
 
+@pytest.mark.parametrize(
+    ("categorize", "forward", "kept"),
+    [
+        (False, True, ["k=a n=2", "k=a n=4"]),
+        (False, False, ["k=a n=4", "k=a n=2"]),
+        (True, True, ["k=b n=1", "k=a n=2"]),
+        (True, False, ["k=a n=4", "k=b n=3"]),
+    ],
+)
+def test_ties_in_a_stream_follow_parsed_labels_unless_those_are_categorized(
+    categorize, forward, kept
+):
+    arrived = ["k=b n=1", "k=a n=2", "k=b n=3", "k=a n=4"]
+    rows = batch([(A, 1, line) for line in arrived])
+
+    result = run_query(
+        ALL + " | logfmt k", rows, limit=2, forward=forward, categorize=categorize
+    )
+
+    assert result.line.to_pylist() == kept
+
+
 @pytest.mark.parametrize("forward", [True, False])
 @pytest.mark.parametrize("order", ["xyz", "zyx"])
 def test_limit_breaks_timestamp_ties_by_stream_hash(forward, order):
