@@ -172,6 +172,8 @@ def test_paused_reader_is_notified_of_dropped_entries(server, api):
     before = api.metric("loki_querier_tail_dropped_entries_total")
     pushed = []
     with tail_of(server, '{app="paused"}', start=time.time_ns()) as tail:
+        # Until its first frame, a tail may still take new lines for stored ones.
+        assert push_lines(api, ["first"], app="paused") == read_lines(tail, 1)[0]
         # The client stops reading the socket once its own buffers are full.
         for number in range(40):
             lines = [f"{number}/{i}" for i in range(1_000)]
