@@ -24,7 +24,7 @@ SHARE_MIN = 1 / 16
 COORDINATION_RATIO = 0.15
 """What planning a task and adding its result cost, relative to evaluating it."""
 
-DECIDED_ROWS_MAX = 100_000
+DECIDED_ROWS_MAX = 50_000
 """This many rows fill a group if their shapes decide them."""
 
 DECISIONS_AHEAD_EACH = 2
