@@ -250,7 +250,8 @@ def _shown_vector(vector: Vector) -> list[dict[str, Any]]:
 
 def _encoded_matrix(matrix: Matrix) -> bytes:
     parts: list[bytes | memoryview] = []
-    metrics = _safe_in_html(_encoder.encode_lines(map(dict, matrix.labels)))
+    # msgspec never frees the iterator of anything but a list.
+    metrics = _safe_in_html(_encoder.encode_lines([*map(dict, matrix.labels)]))
     for labels, points in zip(metrics.splitlines(), points_of(matrix), strict=True):
         parts += b",", b'{"metric":', labels, b',"values":[', points, b"]}"
     return b"".join(parts[1:])

@@ -1,5 +1,6 @@
 """JSON encoding of responses: every result type, escaping, numbers and stats."""
 
+import gc
 import json
 
 import numpy as np
@@ -100,6 +101,32 @@ def test_matrix_leaves_absent_points_out():
         {"metric": {}, "values": [[1, "1"], [2, "2.5"]]},
         {"metric": {"a": "b"}, "values": [[3, "6"]]},
     ]
+
+
+@pytest.mark.parametrize(
+    "result",
+    [
+        streams(["one"]),
+        Matrix.of_grid([()], np.array([S]), np.array([[1.0]]), np.array([[True]])),
+        Vector([(("a", "b"),)], S, np.array([2.0])),
+        Scalar(S, 2.0),
+    ],
+    ids=lambda result: type(result).__name__,
+)
+def test_encoding_leaves_no_objects_behind(result):
+    def objects_after(count):
+        for _ in range(count):
+            encode_result(result, {})
+        return len(gc.get_objects(generation=0))
+
+    gc.disable()
+    try:
+        before = objects_after(10)
+        after = objects_after(500)
+    finally:
+        gc.enable()
+
+    assert after - before < 250
 
 
 def test_vector_and_scalar_timestamps_are_seconds_with_millisecond_fraction():
