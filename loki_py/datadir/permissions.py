@@ -31,10 +31,11 @@ def keep_private(config: Config) -> None:
 def _close(folder: Path, denied: int) -> None:
     try:
         mode = stat.S_IMODE(folder.stat().st_mode)
+    except OSError:
+        return  # it is created later, or opening it gives the error
+    try:
         if mode & denied:
             folder.chmod(mode & ~denied)
-    except FileNotFoundError:
-        return
     except OSError as error:
         _log.info(
             "a folder is readable by other users",

@@ -3,11 +3,13 @@
 import os
 import stat
 import time
+from unittest.mock import Mock
 
 import pytest
 from e2e.harness import Api, Server
 
 from loki_py.config.loader import parse_config
+from loki_py.datadir import permissions
 from loki_py.datadir.permissions import keep_private
 
 
@@ -60,3 +62,18 @@ def test_only_the_stores_own_folders_are_made_private(tmp_path):
     modes = {path.name: mode for path, mode in modes_below(tmp_path).items()}
     assert modes == {"wal": 0o700, "other": 0o755}
     assert stat.S_IMODE(tmp_path.stat().st_mode) == 0o755
+
+
+@pytest.mark.usefixtures("usual_umask")
+def test_only_a_folder_that_stays_open_is_logged_as_readable(tmp_path, monkeypatch):
+    (tmp_path / "file").touch()
+    (tmp_path / "wal").mkdir()
+    refusal = PermissionError(1, "Operation not permitted")
+    monkeypatch.setattr(permissions.Path, "chmod", Mock(side_effect=refusal))
+    monkeypatch.setattr(permissions, "_log", log := Mock())
+
+    for prefix in (tmp_path / "file", tmp_path):
+        keep_private(parse_config("", assignments=[f"common.path_prefix={prefix}"]))
+
+    folders = [call.kwargs["folder"] for call in log.info.call_args_list]
+    assert folders == [str(tmp_path / "wal")]
