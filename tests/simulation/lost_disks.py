@@ -10,6 +10,7 @@ from simulation.platform.scheduler import SCHEDULER
 from simulation.steps import NODES, NotPossible, Violation, in_cluster, step
 from simulation.world import World
 
+from loki_py.base.system.durable_files import TEMPORARY_SUFFIX
 from loki_py.datadir.volumes import Volumes
 
 
@@ -62,7 +63,8 @@ def mount_late(world, _rng, *, node, volume, how, seconds):
         world.reach("accident: a volume is missing")
         chosen.disk.sync_all()
         absences = _note_missing_volume(world, chosen)
-        is_recorded = any(chosen.data.glob(f"volumes/{volume}-*"))
+        records = chosen.data.glob(f"volumes/{volume}-*")
+        is_recorded = any(path.suffix != TEMPORARY_SUFFIX for path in records)
         chosen.start()
         world.last(seconds)
         if is_recorded and not world.setup.is_cluster:
