@@ -70,10 +70,10 @@ def begin(root: Path) -> None:
         _make_folder(root / FOLDER)
 
 
-def note_added(root: Path, key: str) -> None:
-    """Record a durable file. If that fails, only its loss can go unnoticed."""
+def note_added(root: Path, *keys: str) -> None:
+    """Record durable files, durably. If that fails, their loss can go unnoticed."""
     with suppress(OSError):
-        _append(root / FOLDER, "+", [key])
+        _append(root / FOLDER, "+", keys)
 
 
 @contextmanager
@@ -100,14 +100,15 @@ def records_in(folder: Path) -> Iterator[tuple[str, bool]]:
 def _note_removed(root: Path, keys: Sequence[str]) -> str:
     """Return why the record is not written; "" if it is."""
     try:
-        if keys:
-            _append(root / FOLDER, "-", keys)
+        _append(root / FOLDER, "-", keys)
     except OSError as error:
         return str(error)
     return ""
 
 
 def _append(folder: Path, sign: str, keys: Sequence[str]) -> None:
+    if not keys:
+        return
     # The first line break ends a record that a crash has cut short.
     data = "".join(f"\n{sign} {key};\n" for key in keys).encode()
     flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC
@@ -123,8 +124,7 @@ def _append(folder: Path, sign: str, keys: Sequence[str]) -> None:
         if len(data) not in writes:
             raise OSError(f"{folder} takes no whole record")
         fcntl.flock(descriptor, fcntl.LOCK_UN)
-        if sign == "-":
-            sync_data(descriptor)
+        sync_data(descriptor)
         if is_new:
             sync_folder(folder)
     finally:

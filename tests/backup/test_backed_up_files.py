@@ -8,6 +8,7 @@ from fakes.rigs.restarts import crashed_after, stopped_after, stored_lines
 
 from loki_py.backup.command import back_up_store
 from loki_py.config.loader import parse_config
+from loki_py.storage import journal
 
 
 @pytest.fixture
@@ -71,3 +72,19 @@ async def test_deleted_block_file_is_a_loss_unless_it_was_flushed(rig, is_flushe
     path.unlink()
 
     assert back_up(rig) == ([] if is_flushed else [f"blocks/{path.name} is missing"])
+
+
+async def test_segment_is_kept_if_a_block_file_from_before_a_crash_is_lost(
+    rig, monkeypatch
+):
+    await crashed_after(rig, "a")
+    assert back_up(rig) == []
+    with monkeypatch.context() as patch:
+        patch.setattr(journal, "note_added", lambda *_: None)  # the crash came first
+        await stopped_after(rig)
+    await stopped_after(rig)
+    [path] = rig.folder.glob("blocks/*.blocks")
+    path.unlink()
+
+    assert back_up(rig) == [f"blocks/{path.name} is missing"]
+    assert await restored_lines(rig) == {"a"}

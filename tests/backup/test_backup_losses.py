@@ -252,6 +252,16 @@ async def test_backup_has_its_lines_after_each_rename_and_deletion(world, monkey
         assert set(map(str, await world.restored())) >= rows
 
 
+def test_additions_are_synced_before_a_flush_ends(world, monkeypatch):
+    synced = []
+    monkeypatch.setattr(journal, "sync_data", lambda fd: synced.append(os.fstat(fd)))
+
+    world.flush(2)
+
+    [path] = (world.root / journal.FOLDER).iterdir()
+    assert [each.st_size for each in synced[-1:]] == [path.stat().st_size]
+
+
 def test_journal_is_bounded_and_survives_a_torn_record(tmp_path, monkeypatch):
     monkeypatch.setattr(journal, "FILE_BYTES", 1)
     monkeypatch.setattr(journal, "FILES_MAX", 3)

@@ -167,6 +167,8 @@ class BlockStore:
             # another file.
             local.generation = last = max(local.generation, last + 1)
             self.files[last] = local
+        # A crash may have come between a file and its record.
+        journal.note_added(self._folder, *(f.path.name for f in self.files.values()))
         damaged = sorted(self._folder.glob(f"*{BLOCKS_SUFFIX}{DAMAGED_SUFFIX}"))
         self.missing = tuple(map(_warning_of, damaged))
         self._read_records()
