@@ -5,10 +5,11 @@ Backup, restore and repair follow the documented procedures.
 
 from pathlib import Path
 
+from simulation.administration import compact, flush
 from simulation.buckets import BucketReader
 from simulation.deletions import cancel_request
 from simulation.model import Absence, DeleteRequest, Retention, SizeLimit
-from simulation.operations import all_of, check_query
+from simulation.operations import all_of, check_query, push
 from simulation.platform.scheduler import SCHEDULER
 from simulation.recovery import heal, recover, run_compactors, wait_for_index
 from simulation.steps import NODES, TENANTS, NotPossible, Violation, step, with_bucket
@@ -20,6 +21,9 @@ from loki_py.ingester.flush.hot_tier import UNSEEN_NS_MAX
 
 DELAY_ROUNDS_MAX = 5
 MARGIN_NS = 10 * 10**9
+
+CHAINED_MERGES = (0, 3, 3)
+"""Merges in a row before a pack is lost. Random steps rarely make one keep a pack."""
 
 HOT_BYTES_MIN = 10**6
 """With a smaller hot tier, a single process may drop a flush at once."""
@@ -120,9 +124,11 @@ def lose_index_file(world, rng, *, tenant):
 @step(0.7, share=0.3, is_exclusive=True, tenant=("large", *TENANTS))
 def lose_merged_pack(world, rng, *, tenant):
     """Delete a pack while its merge can be undone; `compact` must bring all back."""
-    if not _merged_packs(world, tenant):
-        raise NotPossible
     recover(world, rng)
+    for _ in range(rng.choice(CHAINED_MERGES)):
+        push(world, rng, node=rng.choice(NODES), tenant=tenant, lines=3)
+        flush(world, rng, node=0, everywhere=1)
+        compact(world, rng, node=0, closed="true")
     if _is_compacting(world) or not (packs := _merged_packs(world, tenant)):
         raise NotPossible  # a running round may have verified the pack already
     index = world.reader.contents(tenant).index.values()
