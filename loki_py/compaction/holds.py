@@ -166,6 +166,11 @@ class Holds:
         is_ahead = self._gap_ns() > NEAR_NS
         return self._expected_ns() if is_ahead else self.clock.now_ns()
 
+    def latest_now_ns(self) -> int:
+        """Return the time from which a delay counts; a slow clock must not cut it."""
+        now_ns = self.clock.now_ns()
+        return max(now_ns, self._expected_ns()) if self._record else now_ns
+
     def _times(self) -> str:
         now, expected = map(print_time, (self.clock.now_ns(), self._expected_ns()))
         return f"the clock says {now}, but the store was last used around {expected}"

@@ -49,12 +49,15 @@ class MergeJob:
 
     Attributes:
         known: all index files of the tenant when the job was planned.
+        began_ns: a merge that drops entries is dated no earlier, even if the clock is
+            set back. Its delay counts from that date.
     """
 
     tenant: str
     group: Group
     due: Due
     known: Collection[str] = ()
+    began_ns: int = 0
 
     @property
     def files(self) -> tuple[FileSummary, ...]:
@@ -270,6 +273,7 @@ def _publish(
         merge=msgspec.structs.replace(
             record, siblings=tuple(file.key for file in siblings)
         ),
+        earliest_ns=job.began_ns if record.drops_entries else 0,
     )
     return (*siblings, commit)
 

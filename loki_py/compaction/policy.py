@@ -23,25 +23,35 @@ K = TypeVar("K", bound=Hashable)
 
 @dataclass(slots=True)
 class AgeClock(Generic[K]):
-    """Measures the age of items, even if their creation time is in the future."""
+    """Measures the age of items, even if the wall clock is wrong or is being set."""
 
     clock: Clock
+    # By item: the monotonic time when it was first seen, and its age then.
     _first_seen: dict[K, tuple[int, int]] = field(default_factory=dict)
+
+    def note_new(self, key: K) -> None:
+        """Record that an item was made just now, whatever its creation time says."""
+        self._first_seen[key] = self.clock.monotonic_ns(), 0
 
     def of(self, made_ns: Mapping[K, int | None]) -> dict[K, int]:
         """Return the age of each item, and forget all other items.
 
-        An item's age is at least the time since it was first passed to this method.
+        Once an item has been seen, it ages by the monotonic clock. So setting the wall
+        clock forward makes it no older, and a creation time in the future is harmless.
 
         Args:
             made_ns: the creation time of each item; None if unknown.
         """
-        now = wall_ns, monotonic_ns = self.clock.now_ns(), self.clock.monotonic_ns()
-        self._first_seen = {key: self._first_seen.get(key, now) for key in made_ns}
-        return {
-            key: max(wall_ns - (made_ns[key] or seen_ns), monotonic_ns - since_ns)
-            for key, (seen_ns, since_ns) in self._first_seen.items()
-        }
+        wall_ns, monotonic_ns = self.clock.now_ns(), self.clock.monotonic_ns()
+        known, self._first_seen, ages = self._first_seen, {}, {}
+        for key, created_ns in made_ns.items():
+            by_wall_ns = max(wall_ns - (created_ns or wall_ns), 0)
+            seen_ns, then_ns = known.get(key, (monotonic_ns, by_wall_ns))
+            self._first_seen[key] = seen_ns, then_ns
+            elapsed_ns = monotonic_ns - seen_ns
+            # The wall clock may have been ahead when the item was first seen.
+            ages[key] = min(elapsed_ns + then_ns, max(elapsed_ns, by_wall_ns))
+        return ages
 
 
 @dataclass(slots=True)

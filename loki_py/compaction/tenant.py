@@ -461,9 +461,7 @@ class TenantCompactor:
         tools, is_clean = self._tools, True
         started_ns = tools.clock.monotonic_ns()
         try:
-            outcome = tools.jobs.run(
-                merge_files, replace(job, known=self.catalog.keys())
-            )
+            outcome = tools.jobs.run(merge_files, self._begun(job))
         except PackDamaged as error:
             self.bad_packs[error.key] = str(error)
             report.set_aside(str(error))
@@ -473,7 +471,7 @@ class TenantCompactor:
             if not others and (own := file.due_of(job.due)):
                 self._tried[file.key] = own, is_clean
             return ()
-        self.catalog.add(outcome.files)
+        self._add_merge(outcome.files)
         for file in outcome.files:
             if own := file.due_of(job.due):
                 self._tried[file.key] = own, True
@@ -483,11 +481,20 @@ class TenantCompactor:
         )
         return outcome.record.packs
 
+    def _begun(self, job: MergeJob) -> MergeJob:
+        began_ns = self._tools.policy.holds.latest_now_ns()
+        return replace(job, known=self.catalog.keys(), began_ns=began_ns)
+
+    def _add_merge(self, files: Sequence[FileSummary]) -> None:
+        """Add the index files of a merge that is just done, and begin its delay."""
+        self.catalog.add(files)
+        self._merge_ages.note_new(files[-1].key)
+
     def _drop_days(self, cutoff: Cutoff, report: Report) -> Iterator[None]:
         tools = self._tools
         for day, files in days_over(self.catalog.live(), cutoff).items():
-            job = MergeJob(self.tenant, Group(tuple(files)), Due(), self.catalog.keys())
-            self.catalog.add([tools.jobs.run(drop_files, job, cutoff.limit)])
+            job = self._begun(MergeJob(self.tenant, Group(tuple(files)), Due()))
+            self._add_merge([tools.jobs.run(drop_files, job, cutoff.limit)])
             tools.on_changed(self.tenant)
             packs, size = len(pack_keys_of(files)), sum(f.size_bytes for f in files)
             report.dropped(day, cutoff.limit, packs=packs, size_bytes=size)

@@ -51,8 +51,10 @@ class Workspace:
     at_step: AtStep = lambda _: None
     lasting_store: ObjectStore | None = None
 
-    def new_key(self, tenant: str, kind: ObjectKind, day: str) -> str:
-        ulid = new_ulid(self.clock.now_ns())
+    def new_key(
+        self, tenant: str, kind: ObjectKind, day: str, *, earliest_ns: int = 0
+    ) -> str:
+        ulid = new_ulid(max(self.clock.now_ns(), earliest_ns))
         return ObjectKey(tenant, kind, day, ulid, self.writer).text
 
     def read_index(self, key: str) -> IndexFile:
@@ -75,8 +77,12 @@ class Workspace:
         deletes_applied: Collection[str] = (),
         merge: MergeRecord | None = None,
         flushed_ns: int = 0,
+        earliest_ns: int = 0,
     ) -> FileSummary:
         """Write a new index file into the folder of a day.
+
+        Args:
+            earliest_ns: the time in the file's key, if the clock shows an earlier one.
 
         Raises: Unavailable; the file may have been written nevertheless.
         """
@@ -89,7 +95,8 @@ class Workspace:
             merge=merge,
             flushed_ns=flushed_ns,
         )
-        return self.put_index(self.new_key(tenant, "index", day), data)
+        key = self.new_key(tenant, "index", day, earliest_ns=earliest_ns)
+        return self.put_index(key, data)
 
     def put_index(self, key: str, data: bytes) -> FileSummary:
         """Check that an index file can be decoded, then store it."""

@@ -136,6 +136,11 @@ class MergeRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     now_ns: int = 0
     size_limit: str = ""
 
+    @property
+    def drops_entries(self) -> bool:
+        reasons = self.requests, self.late_requests, self.retention, self.size_limit
+        return any(reasons)
+
 
 @dataclass(frozen=True, slots=True)
 class IndexLinks:

@@ -3,8 +3,10 @@
 After long downtime, deletion resumes without an operator.
 """
 
+from dataclasses import replace
+
 import pytest
-from fakes.compactors import DAY, DELAY, HOUR, NOON, World, rows
+from fakes.compactors import DAY, DELAY, HOUR, NOON, S, World, rows
 from fakes.flushes import flush
 from fakes.format_pages import json_example
 
@@ -144,6 +146,62 @@ async def test_clock_that_was_ahead_does_not_stall_delete_requests(world):
     await world.run(after=DELAY)
     assert world.states() == ["processed"] * 2
     assert len(world.lines_on_disk()) == 10
+
+
+async def expire_all(world):
+    """Hide the lines by a retention that was set by mistake."""
+    world.set_limits(retention_period="1h")
+    await world.run()
+    assert await world.rows() == []
+
+
+async def undo_within_the_delay(world):
+    """Run a round just before the delay ends, and then correct the retention."""
+    await world.run(after=DELAY - S)
+    world.clock.error_ns = 0
+    world.set_limits(retention_period="168h")
+    await world.run()
+    assert len(await world.rows()) == 15
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("hours", [1, 3, 400 * 24])
+async def test_clock_that_is_set_back_during_a_merge_does_not_cut_its_delay(
+    world, hours, restarts
+):
+    def set_back(step):
+        if step == "planned":
+            world.clock.error_ns = -hours * HOUR
+
+    world.space = replace(world.space, at_step=set_back)
+    world.restart()
+    await expire_all(world)
+
+    world.clock.error_ns = 0
+    if restarts:
+        world.restart()
+    await undo_within_the_delay(world)
+
+
+@pytest.mark.parametrize(("hours", "restarts"), [(1, False), (3, False), (3, True)])
+async def test_slow_clock_that_is_corrected_does_not_cut_the_delay(
+    world, hours, restarts
+):
+    world.clock.error_ns = -hours * HOUR
+    await expire_all(world)
+
+    world.clock.error_ns = 0
+    if restarts:
+        world.restart()
+    await undo_within_the_delay(world)
+
+
+@pytest.mark.parametrize("hours", [1, 3, 24])
+async def test_clock_that_is_set_forward_does_not_cut_the_delay(world, hours):
+    await expire_all(world)
+
+    world.clock.error_ns = hours * HOUR
+    await undo_within_the_delay(world)
 
 
 async def test_clock_record_matches_the_example_in_the_docs(world):
