@@ -22,6 +22,7 @@ from loki_py import client, errors
 from loki_py.app import routes, wiring
 from loki_py.app.targets import TARGETS
 from loki_py.base.runtime.logs import LogLevel
+from loki_py.base.runtime.metrics import TenantCounters
 from loki_py.cli.main import command_line
 from loki_py.config.loader import known_keys, parse_config
 from loki_py.config.schema import Config
@@ -81,14 +82,20 @@ def metrics_of(folder):
         registries.append(wiring.new_registry("0"))
         with patch.object(wiring, "new_registry", return_value=registries[-1]):
             wired(folder, *assignments)
-    return {
+    collectors = [c for registry in registries for c in registry._collector_to_names]
+    of_tenants = {
+        name: ("counter", each.labels, text)
+        for each in collectors
+        if isinstance(each, TenantCounters)
+        for name, text in each.texts.items()
+    }
+    return of_tenants | {
         each._name + SUFFIXES.get(each._type, ""): (
             each._type,
             tuple(each._labelnames),
             each._documentation,
         )
-        for registry in registries
-        for collector in registry._collector_to_names
+        for collector in collectors
         for each in [getattr(collector, "metric", collector)]
         if hasattr(each, "_labelnames")
     }

@@ -1,9 +1,8 @@
 """The distributor's metrics, under Loki's names."""
 
 from collections.abc import Sequence
-from functools import partial
 
-from prometheus_client import CollectorRegistry, Counter
+from prometheus_client import CollectorRegistry
 
 from loki_py.base.runtime.metrics import TenantSeries
 from loki_py.cluster.protocols import Discard
@@ -14,6 +13,29 @@ from loki_py.distributor.sender import Sender
 
 FORMAT = "loki"
 """The default push protocol."""
+
+_RECEIVED = {
+    "loki_distributor_bytes_received_total": (
+        "Uncompressed bytes received per tenant, structured metadata included."
+    ),
+    "loki_distributor_structured_metadata_bytes_received_total": (
+        "Uncompressed bytes of structured metadata received per tenant."
+    ),
+    "loki_distributor_lines_received_total": "Lines received per tenant.",
+}
+_DISCARDED = {
+    "loki_discarded_samples_total": "Entries that were discarded, by reason.",
+    "loki_discarded_bytes_total": (
+        "Bytes of entries that were discarded, by reason; of a body that was refused "
+        "before it was decoded, its size as sent."
+    ),
+}
+_MUTATED = {"loki_mutated_samples_total": "Entries that were modified, by reason."}
+_HIDDEN = {
+    "loki_py_hidden_entries_total": (
+        "Pushed entries that a delete request or retention hid at once."
+    )
+}
 
 
 class DistributorMetrics:
@@ -27,43 +49,13 @@ class DistributorMetrics:
         self, registry: CollectorRegistry, refusals: RefusalLog | None = None
     ) -> None:
         self._refusals = refusals
-        counter = partial(Counter, registry=registry)
-        received = partial(counter, labelnames=("tenant", "retention_hours", "format"))
-        discarded = partial(
-            counter,
-            labelnames=("reason", "tenant", "retention_hours", "policy", "format"),
+        counters = TenantSeries(registry).counters
+        self._received = counters(_RECEIVED, "tenant", "retention_hours", "format")
+        self._discarded = counters(
+            _DISCARDED, "reason", "tenant", "retention_hours", "policy", "format"
         )
-        self._bytes = received(
-            "loki_distributor_bytes_received_total",
-            "Uncompressed bytes received per tenant, structured metadata included.",
-        )
-        self._metadata_bytes = received(
-            "loki_distributor_structured_metadata_bytes_received_total",
-            "Uncompressed bytes of structured metadata received per tenant.",
-        )
-        self._lines = received(
-            "loki_distributor_lines_received_total", "Lines received per tenant."
-        )
-        self._discarded_samples = discarded(
-            "loki_discarded_samples_total", "Entries that were discarded, by reason."
-        )
-        self._discarded_bytes = discarded(
-            "loki_discarded_bytes_total",
-            "Bytes of entries that were discarded, by reason; of a body that was "
-            "refused before it was decoded, its size as sent.",
-        )
-        self._mutated_samples = counter(
-            "loki_mutated_samples_total",
-            "Entries that were modified, by reason.",
-            ("reason", "tenant"),
-        )
-        self._hidden = counter(
-            "loki_py_hidden_entries_total",
-            "Pushed entries that a delete request or retention hid at once.",
-            ("reason", "tenant"),
-        )
-        self._series = TenantSeries()
-        self._of = self._series.of
+        self._mutated = counters(_MUTATED, "reason", "tenant")
+        self._hidden = counters(_HIDDEN, "reason", "tenant")
 
     def prepared(self, sender: Sender, parts: Sequence[Prepared]) -> None:
         """Count a push, and what its preparation has truncated or refused."""
@@ -77,13 +69,13 @@ class DistributorMetrics:
             self.discarded(sender, discards)
 
     def received(self, sender: Sender, received: Received) -> None:
-        counters = self._bytes, self._metadata_bytes, self._lines
-        total, metadata, lines = self._series.of_each(
-            counters, sender.tenant, sender.labels()
+        self._received.add(
+            sender.tenant,
+            sender.labels(),
+            received.line_bytes + received.metadata_bytes,
+            received.metadata_bytes,
+            received.entries_count,
         )
-        total.inc(received.line_bytes + received.metadata_bytes)
-        metadata.inc(received.metadata_bytes)
-        lines.inc(received.entries_count)
 
     def discarded(
         self, sender: Sender, discards: Sequence[tuple[Discard, str]]
@@ -93,8 +85,7 @@ class DistributorMetrics:
         by_reason: dict[str, list[Discard]] = {}
         for discard, policy in discards:
             labels = (discard.reason, tenant, hours, policy, push_format)
-            self._of(self._discarded_samples, tenant, labels).inc(discard.entries_count)
-            self._of(self._discarded_bytes, tenant, labels).inc(discard.bytes)
+            self._discarded.add(tenant, labels, discard.entries_count, discard.bytes)
             by_reason.setdefault(discard.reason, []).append(discard)
         if self._refusals is None:
             return
@@ -110,7 +101,7 @@ class DistributorMetrics:
 
     def truncated(self, tenant: str, lines: int) -> None:
         if lines:
-            self._of(self._mutated_samples, tenant, (LINE_TOO_LONG, tenant)).inc(lines)
+            self._mutated.add(tenant, (LINE_TOO_LONG, tenant), lines)
 
     def hidden(self, tenant: str, reason: str, entries: int) -> None:
-        self._of(self._hidden, tenant, (reason, tenant)).inc(entries)
+        self._hidden.add(tenant, (reason, tenant), entries)

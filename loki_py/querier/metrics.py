@@ -45,22 +45,21 @@ class QueryMetrics:
         self._hits = new.counter(
             "result_cache_hits_total", "Fragments whose partial result was cached."
         )
-        self._scanned = new.counter(
-            "query_scanned_bytes_total",
-            "Uncompressed bytes of lines and metadata that queries read.",
+        self._bytes = TenantSeries(registry).counters(
+            {
+                "loki_py_query_scanned_bytes_total": (
+                    "Uncompressed bytes of lines and metadata that queries read."
+                ),
+                "loki_py_query_fetched_bytes_total": (
+                    "Bytes of packs that queries fetched, from the store or its cache."
+                ),
+            },
             "tenant",
         )
-        self._fetched = new.counter(
-            "query_fetched_bytes_total",
-            "Bytes of packs that queries fetched, from the store or its cache.",
-            "tenant",
-        )
-        self._series = TenantSeries()
 
     def read(self, tenant: str, stats: ReadStats) -> None:
         """Count what one leaf has read, even if its query failed."""
         scanned = stats.head_bytes + stats.block_bytes + stats.metadata_bytes
-        self._series.of(self._scanned, tenant, (tenant,)).inc(scanned)
-        self._series.of(self._fetched, tenant, (tenant,)).inc(stats.compressed_bytes)
+        self._bytes.add(tenant, (tenant,), scanned, stats.compressed_bytes)
         self._lookups.inc(stats.results_asked)
         self._hits.inc(stats.results_found)

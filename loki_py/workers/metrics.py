@@ -6,8 +6,10 @@ Most gauges describe the whole store already, and are those of the main process.
 """
 
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from typing import TypeAlias
 
+import msgspec
 from prometheus_client import CollectorRegistry, Metric
 from prometheus_client.registry import Collector
 
@@ -31,14 +33,18 @@ RETAINED_MAX = 200_000
 """With more series of one metric from ended workers, their counts are forgotten."""
 
 _Series: TypeAlias = tuple[str, tuple[tuple[str, str], ...]]
-Samples: TypeAlias = dict[str, dict[_Series, float]]
-"""The value of each series, by the name of its metric."""
+_Values: TypeAlias = dict[_Series, float]
+Samples: TypeAlias = dict[str, bytes]
+"""The series of each metric and their values, by its name. They are kept encoded, since
+the main process holds them for each worker and tenant."""
+
+_DECODER = msgspec.msgpack.Decoder(_Values)
 
 
 def samples_of(registry: CollectorRegistry) -> Samples:
     """Return what a worker adds."""
     return {
-        metric.name: _values_of(metric)
+        metric.name: msgspec.msgpack.encode(_values_of(metric))
         for metric in registry.collect()
         if metric.type in {"counter", "histogram"}
         or metric.name in ADDED_GAUGES | COUNTING_GAUGES
@@ -48,35 +54,39 @@ def samples_of(registry: CollectorRegistry) -> Samples:
 def with_ended(retained: Samples, last: Samples) -> Samples:
     """Return the counts of all ended workers, given the last samples of another."""
     names = {*retained, *last} - ADDED_GAUGES
-    sums = {name: _sum_of({}, name, (retained, last)) for name in names}
-    return {name: each for name, each in sums.items() if len(each) <= RETAINED_MAX}
+    sums = ((name, _sum_of({}, name, (retained, last))) for name in names)
+    return {
+        name: msgspec.msgpack.encode(values)
+        for name, values in sums
+        if len(values) <= RETAINED_MAX
+    }
 
 
+@dataclass(frozen=True, eq=False)
 class Totals(Collector):
     """The metrics of the main process, which has all that workers have, with theirs."""
 
-    def __init__(self, own: Sequence[Metric], others: Sequence[Samples]) -> None:
-        self._metrics = own
-        for metric in own:
-            totals = _sum_of(_values_of(metric), metric.name, others)
-            metric.samples = []
+    own: Sequence[Metric]
+    others: Sequence[Samples]
+
+    def collect(self) -> Iterable[Metric]:
+        """Add up one metric at a time. Blocking."""
+        for own in self.own:
+            metric = Metric(own.name, own.documentation, own.type, own.unit)
+            totals = _sum_of(_values_of(own), own.name, self.others)
             for (name, labels), total in totals.items():
                 value = min(total, 1) if name in FLAGS else total
                 metric.add_sample(name, dict(labels), value)
-
-    def collect(self) -> Iterable[Metric]:
-        return self._metrics
+            yield metric
 
 
-def _values_of(metric: Metric) -> dict[_Series, float]:
+def _values_of(metric: Metric) -> _Values:
     return {(s.name, tuple(s.labels.items())): s.value for s in metric.samples}
 
 
-def _sum_of(
-    values: dict[_Series, float], name: str, others: Iterable[Samples]
-) -> dict[_Series, float]:
-    for samples in others:
-        for series, value in samples.get(name, {}).items():
+def _sum_of(values: _Values, name: str, others: Iterable[Samples]) -> _Values:
+    for encoded in (samples[name] for samples in others if name in samples):
+        for series, value in _DECODER.decode(encoded).items():
             if series[0] == f"{name}_created":
                 values[series] = min(values.get(series, value), value)
             else:

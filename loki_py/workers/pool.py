@@ -239,7 +239,7 @@ class WorkerPool:
         """Return the metrics of all processes; the last ones of a slow worker."""
         await asyncio.gather(*map(Worker.refresh_samples, self._started.values()))
         others = [self._retained, *(each.samples for each in self._started.values())]
-        return await asyncio.to_thread(Totals, [*self._registry.collect()], others)
+        return Totals([*self._registry.collect()], others)
 
     def _send_changes(self, worker: Worker, values: Mapping[str, object]) -> None:
         if changed := {n: v for n, v in values.items() if v != worker.mirrored[n]}:

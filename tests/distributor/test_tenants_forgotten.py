@@ -1,9 +1,12 @@
 """Metrics and rate limit state of the least recently active tenants are evicted."""
 
+import tracemalloc
+
 from prometheus_client import CollectorRegistry
 
 from loki_py.config.limits import Limits
 from loki_py.distributor import metrics, rate_limits
+from loki_py.workers.metrics import samples_of
 
 
 def test_metrics_are_kept_only_for_the_most_recently_active_tenants(monkeypatch):
@@ -38,3 +41,20 @@ def test_rate_state_is_retained_for_the_tenants_that_pushed_last(monkeypatch):
         return limiter._buckets.get(tenant).bytes_left
 
     assert [left_of(tenant) for tenant in "abaca"] == [9, 9, 8, 9, 7]
+
+
+def test_series_of_a_tenant_take_little_memory_here_and_in_the_main_process():
+    """They stay after the tenant has left, and the main process has each worker's."""
+    registry, tenants = CollectorRegistry(), 1_000
+    counted = metrics.DistributorMetrics(registry)
+
+    tracemalloc.start()
+    for number in range(tenants):
+        sender = metrics.Sender(f"tenant-{number}", "loki", 0)
+        counted.received(sender, metrics.Received(1, 5, 0))
+    samples = samples_of(registry)
+    used_bytes, _ = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+
+    assert "loki_distributor_lines_received" in samples
+    assert used_bytes / tenants < 2_500

@@ -1,5 +1,6 @@
 """Routes for the process itself: readiness, metrics, config, flush and log level."""
 
+import asyncio
 from typing import Annotated, get_args
 
 import yaml
@@ -48,8 +49,11 @@ async def ready(process: ThisProcess) -> PlainTextResponse:
 @router.get("/metrics")
 async def metrics(process: ThisProcess) -> Response:
     """Metrics in Prometheus' text format."""
-    found = await process.with_workers() if process.with_workers else process.registry
-    return Response(generate_latest(found), media_type=_METRICS_TYPE)
+    if process.with_workers:
+        text = await asyncio.to_thread(generate_latest, await process.with_workers())
+    else:
+        text = generate_latest(process.registry)
+    return Response(text, media_type=_METRICS_TYPE)
 
 
 @router.get("/services")

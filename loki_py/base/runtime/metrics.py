@@ -1,8 +1,11 @@
 """The process's metrics: the registry, and the metrics common to all servers."""
 
 import platform
+import threading
+import time
+from array import array
 from collections import defaultdict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from functools import cache
@@ -18,6 +21,7 @@ from prometheus_client import (
     PlatformCollector,
     ProcessCollector,
 )
+from prometheus_client.metrics_core import CounterMetricFamily
 from prometheus_client.registry import Collector
 
 from loki_py.base.runtime.caches import CACHES, SizedCache
@@ -50,37 +54,79 @@ class Metrics:
         return Histogram(name, text, buckets=_SECONDS, registry=self.registry)
 
 
-_Series = dict[tuple[tuple[Counter, ...], tuple[str, ...]], list[Counter]]
-"""One tenant's metric series, keyed by counters and label values."""
+_Series = dict[tuple["TenantCounters", tuple[str, ...]], "array[float]"]
+"""A tenant's series by counters and label values: their counts, then their creation
+time."""
 
 
 class TenantSeries:
-    """Counter series of recently active tenants; evicted series restart at 0."""
+    """Counter series of recently active tenants; evicted series restart at 0.
 
-    def __init__(self) -> None:
-        self._series = Lru[_Series](TENANTS_MAX, on_evict=_unregister)
+    Series outlast their tenant's activity, so they are kept as plain numbers. The
+    library's objects take several times as much memory, and have a lock each.
+    """
 
-    def of(self, counter: Counter, tenant: str, labels: tuple[str, ...]) -> Counter:
-        """Return the counter's series, and mark the tenant as recently used."""
-        return self.of_each((counter,), tenant, labels)[0]
+    def __init__(self, registry: CollectorRegistry) -> None:
+        self._registry = registry
+        self._series = Lru[_Series](TENANTS_MAX)
+        self._lock = threading.Lock()
 
-    def of_each(
-        self, counters: tuple[Counter, ...], tenant: str, labels: tuple[str, ...]
-    ) -> list[Counter]:
-        """Like `of`, for counters that are always used together."""
-        own = self._series.get(tenant)
-        if own is None:
-            self._series.put(tenant, own := {})
-        found = own.get((counters, labels))
-        if found is None:
-            found = own[counters, labels] = [each.labels(*labels) for each in counters]
-        return found
+    def counters(self, texts: Mapping[str, str], *labels: str) -> "TenantCounters":
+        """Register counters that grow together; `texts` has their help by name."""
+        counters = TenantCounters(self, texts, labels)
+        self._registry.register(counters)
+        return counters
+
+    def add(
+        self,
+        counters: "TenantCounters",
+        tenant: str,
+        labels: tuple[str, ...],
+        amounts: Sequence[float],
+    ) -> None:
+        with self._lock:
+            own = self._series.get(tenant)
+            if own is None:
+                self._series.put(tenant, own := {})
+            counts = own.get((counters, labels))
+            if counts is None:
+                own[counters, labels] = array("d", [*amounts, time.time()])
+                return
+            for position, amount in enumerate(amounts):
+                counts[position] += amount
+
+    def of(
+        self, counters: "TenantCounters"
+    ) -> list[tuple[tuple[str, ...], "array[float]"]]:
+        with self._lock:
+            return [
+                (labels, counts)
+                for own in self._series.values()
+                for (owner, labels), counts in own.items()
+                if owner is counters
+            ]
 
 
-def _unregister(series: _Series) -> None:
-    for counters, labels in series:
-        for counter in counters:
-            counter.remove(*labels)
+@dataclass(frozen=True, eq=False)
+class TenantCounters(Collector):
+    """Counters with the same labels, whose values are in a `TenantSeries`."""
+
+    series: TenantSeries
+    texts: Mapping[str, str]
+    labels: tuple[str, ...]
+
+    def add(self, tenant: str, labels: tuple[str, ...], *amounts: float) -> None:
+        """Add an amount to each counter, and mark the tenant as recently used."""
+        assert len(amounts) == len(self.texts)
+        self.series.add(self, tenant, labels, amounts)
+
+    def collect(self) -> Iterable[Metric]:
+        found = self.series.of(self)
+        for position, (name, text) in enumerate(self.texts.items()):
+            metric = CounterMetricFamily(name, text, labels=self.labels)
+            for labels, counts in found:
+                metric.add_metric(labels, counts[position], created=counts[-1])
+            yield metric
 
 
 def new_registry(version: str) -> CollectorRegistry:
