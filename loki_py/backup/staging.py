@@ -67,6 +67,17 @@ class Staging:
     sizes: dict[str, int] = field(default_factory=dict)
     staged: set[str] = field(default_factory=set)
 
+    def begin(self) -> None:
+        """Make the backup durable as it is, if the last update was interrupted.
+
+        That one may have renamed or deleted files without a sync, and this one relies
+        on what it finds. Only a complete update removes the folder of staged files.
+        """
+        if (self.target / STAGED).exists():
+            for folder in sorted(path for path, _, _ in os.walk(self.target)):
+                sync_folder(Path(folder))
+        (self.target / STAGED).mkdir(exist_ok=True)
+
     def path_of(self, place: str) -> Path:
         """Return where the store's version of a file is now."""
         return self.target / (STAGED if place in self.staged else "") / place

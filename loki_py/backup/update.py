@@ -91,6 +91,7 @@ def update(
     former = {place for name in names for place in files_in(target / name, name)}
     journals = _journals_of(sources)
     comparison = Comparison(staging := Staging(target, on_file), former)
+    staging.begin()
     added = set[str]()
     for name in (OBJECTS, "blocks"):
         for key, is_added in _records(journals, name):

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from loki_py.backup import staging
 from loki_py.backup.command import adopt_backup, back_up_store
 from loki_py.config.loader import parse_config
 from loki_py.errors import ConfigInvalid, NotReady, Unavailable
@@ -114,6 +115,28 @@ def test_interrupted_backup_leaves_the_former_one_and_is_resumed(store, call):
     store.move("blocks/2", "blocks/3")
     assert store.back_up().new_bytes == (1 if call else 3)
     assert set(store.copied()) == {"wal/1", "blocks/3", "chunks/t/packs/1"}
+
+
+def test_rename_of_an_interrupted_backup_is_synced_before_its_source_is_dropped(
+    store, monkeypatch
+):
+    store.back_up()
+    store.move("blocks/1", "chunks/t/packs/2")
+    monkeypatch.setattr(staging, "sync_folder", at_call(0, fail))
+    with pytest.raises(KeyboardInterrupt):
+        store.back_up()
+    assert "chunks/t/packs/2" in store.copied()
+
+    had_source = {}
+    monkeypatch.setattr(
+        staging,
+        "sync_folder",
+        lambda folder: had_source.setdefault(folder, "blocks/1" in store.copied()),
+    )
+    store.back_up()
+
+    assert had_source[store.copy / "chunks/t/packs"]
+    assert "blocks/1" not in store.copied()
 
 
 def test_restore_removes_the_files_of_an_interrupted_backup(store):
