@@ -112,13 +112,18 @@ def lose_index_file(world, rng, *, tenant):
     ):
         world.objects.delete(key)
         world.reach("accident: an object is lost")
+    _index_strays(world)
+    wait_for_index(world)
+    model.forget(absence, has_destroyed=False)
+    recover(world, rng)
+
+
+def _index_strays(world: World) -> None:
+    """Let the compactors index the packs that have no index file."""
     for _ in range(2):
         world.skip(3)
         heal(world)
         run_compactors(world)
-    wait_for_index(world)
-    model.forget(absence, has_destroyed=False)
-    recover(world, rng)
 
 
 @step(0.7, share=0.3, is_exclusive=True, tenant=("large", *TENANTS))
@@ -156,8 +161,8 @@ def lose_merged_pack(world, rng, *, tenant):
 )
 def lose_flush(world, rng, *, node, what, then):
     """Delete the objects of a flush that is still hot; it must be uploaded again."""
-    hot_bytes = world.config.ingester.hot_tier_bytes_max
-    if not world.setup.is_cluster and hot_bytes < HOT_BYTES_MIN:
+    may_leave = world.config.ingester.hot_tier_bytes_max < HOT_BYTES_MIN
+    if may_leave and not world.setup.is_cluster:
         raise NotPossible
     recover(world, rng)
     chosen, before = world.serving(node, "ingester"), set(world.objects.list(""))
@@ -186,6 +191,8 @@ def lose_flush(world, rng, *, node, what, then):
     SCHEDULER.sleep(UNSEEN_NS_MAX / 1e9)
     check_query(world, world.serving(chosen.number, "querier"), model, all_of(world))
     world.request(chosen, "POST", "/flush")
+    if may_leave and what == "index":
+        _index_strays(world)  # a flush that leaves the hot tier needs only its packs
     wait_for_index(world)
     model.forget(absence, has_destroyed=False)
     recover(world, rng)
