@@ -180,6 +180,9 @@ def _forget_ended_rules(world: World) -> None:
         elif rule.destroys:
             tenant.hand_over(rule, ripe_s=ripe_s)
         tenant.forget(rule, has_destroyed=rule.destroys and is_ripe)
+        # A backup may lack the destroyed entries too, even if they come back later.
+        for backup in filter(None, (node.backup for node in world.nodes)):
+            backup.safe[tenant.name] &= tenant.safe
 
 
 def _accept_losses(world: World) -> None:
