@@ -81,7 +81,8 @@ class Totals(Collector):
 
 
 def _values_of(metric: Metric) -> _Values:
-    return {(s.name, tuple(s.labels.items())): s.value for s in metric.samples}
+    # A count may have become a scalar of numpy, which cannot be encoded.
+    return {(s.name, tuple(s.labels.items())): float(s.value) for s in metric.samples}
 
 
 def _sum_of(values: _Values, name: str, others: Iterable[Samples]) -> _Values:

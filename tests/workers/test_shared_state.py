@@ -102,6 +102,14 @@ def test_counters_include_ended_workers_and_only_some_gauges_add_up():
     }
 
 
+def test_counter_that_a_worker_raised_by_a_number_of_numpy_adds_up():
+    others = [samples_of(registry_with(np.int64(20)))]
+
+    lines, *_ = Totals([*registry_with(1).collect()], others).collect()
+
+    assert lines.samples[0].value == 21
+
+
 def test_series_of_workers_only_has_the_earliest_time_of_creation():
     main, first, second = (CollectorRegistry() for _ in range(3))
     Counter("lines", "", ["a"], registry=main)
