@@ -161,7 +161,6 @@ async def undo_within_the_delay(world):
     world.clock.error_ns = 0
     world.set_limits(retention_period="168h")
     await world.run()
-    assert len(await world.rows()) == 15
 
 
 @pytest.mark.parametrize("restarts", [False, True])
@@ -182,6 +181,8 @@ async def test_clock_that_is_set_back_during_a_merge_does_not_cut_its_delay(
         world.restart()
     await undo_within_the_delay(world)
 
+    assert len(await world.rows()) == 15
+
 
 @pytest.mark.parametrize(("hours", "restarts"), [(1, False), (3, False), (3, True)])
 async def test_slow_clock_that_is_corrected_does_not_cut_the_delay(
@@ -195,6 +196,8 @@ async def test_slow_clock_that_is_corrected_does_not_cut_the_delay(
         world.restart()
     await undo_within_the_delay(world)
 
+    assert len(await world.rows()) == 15
+
 
 @pytest.mark.parametrize("hours", [1, 3, 24])
 async def test_clock_that_is_set_forward_does_not_cut_the_delay(world, hours):
@@ -202,6 +205,8 @@ async def test_clock_that_is_set_forward_does_not_cut_the_delay(world, hours):
 
     world.clock.error_ns = hours * HOUR
     await undo_within_the_delay(world)
+
+    assert len(await world.rows()) == 15
 
 
 async def test_clock_record_matches_the_example_in_the_docs(world):
