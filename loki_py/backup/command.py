@@ -1,5 +1,6 @@
 """What `loki-py backup` copies, and the mistakes of backups and restores. Blocking."""
 
+import os
 import re
 from collections.abc import Callable
 from pathlib import Path
@@ -64,13 +65,9 @@ def adopt_backup(config: Config) -> None:
 
     Raises: ConfigInvalid if the store would start without some of its files.
     """
-    data = Path(config.common.path_prefix)
+    check_complete(data := Path(config.common.path_prefix))
     if is_backup := (data / MARK).exists():
         finish_swap(data)
-    elif (data / UNFINISHED).exists():
-        raise ConfigInvalid(
-            f"{data} is an interrupted backup; run `loki-py backup` again to finish it"
-        )
     # No delete request would reach these files. Release 0.3.0 kept them in a restore.
     remove_leftovers(data, NAMES)
     if not is_backup:
@@ -89,6 +86,15 @@ def adopt_backup(config: Config) -> None:
     sync_folder(data)
     (data / MARK).unlink()
     sync_folder(data)
+
+
+def check_complete(data: Path) -> None:
+    """Raise ConfigInvalid if a data directory is an interrupted first backup."""
+    # Unlike `Path.exists`, this allows a reader of the objects who is denied `data`.
+    if os.path.exists(data / UNFINISHED) and not (data / MARK).exists():  # noqa: PTH110
+        raise ConfigInvalid(
+            f"{data} is an interrupted backup; run `loki-py backup` again to finish it"
+        )
 
 
 def sources_of(config: Config) -> dict[str, Path]:

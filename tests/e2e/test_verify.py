@@ -6,8 +6,10 @@ import subprocess
 import sys
 import time
 
+import pytest
 from harness import Api, Server
 
+from loki_py.backup.command import UNFINISHED
 from loki_py.backup.local_checks import local_findings
 from loki_py.ingester.wal.records import RecordKind, WalRecord
 from loki_py.ingester.wal.segment import SegmentHeader, encode_header, encode_record
@@ -111,3 +113,18 @@ def test_verify_fails_on_a_directory_without_a_store(tmp_path):
 
     assert (found.returncode, found.stdout) == (2, "")
     assert "there is no store in" in found.stderr
+
+
+@pytest.mark.parametrize("has_objects", [False, True])
+@pytest.mark.parametrize(
+    "command", [["verify"], ["index", "rebuild"], ["sql", "select 1"]]
+)
+def test_commands_refuse_an_interrupted_first_backup(tmp_path, command, has_objects):
+    (tmp_path / UNFINISHED).touch()
+    if has_objects:
+        (tmp_path / "chunks").mkdir()
+
+    found = run(*command, "--data-dir", tmp_path)
+
+    assert (found.returncode, found.stdout) == (2, "")
+    assert "is an interrupted backup; run `loki-py backup` again" in found.stderr

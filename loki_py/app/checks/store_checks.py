@@ -13,6 +13,7 @@ from prometheus_client import CollectorRegistry
 from loki_py.app.checks.limit_checks import overrides_of
 from loki_py.app.environment import SYSTEM
 from loki_py.app.stores import WiredStore, store_of
+from loki_py.backup.command import check_complete
 from loki_py.backup.local_checks import local_findings
 from loki_py.base.runtime.clock import Clock, SystemClock
 from loki_py.base.system.ownership import keeping_owners
@@ -165,9 +166,11 @@ def rebuild_all(
 ) -> Iterator[tuple[str, RebuiltDay]]:
     """Repair the index of these tenants, or of all if none is named.
 
-    Raises: NotReady if a server uses the data directory or the store; Unavailable.
+    Raises: NotReady if a server uses the data directory or the store; ConfigInvalid;
+    Unavailable.
     """
     clock, folder = SystemClock(), Path(config.common.path_prefix)
+    check_complete(folder)
     if config.is_clustered:
         asyncio.run(_check_unused(config, clock))
     objects = [] if config.common.storage.remote else [Path(config.chunks_directory)]
@@ -183,6 +186,7 @@ def rebuild_all(
 
 
 def _store_to_read(config: Config) -> contextlib.AbstractContextManager[WiredStore]:
+    check_complete(Path(config.common.path_prefix))
     is_local = not config.common.storage.remote
     if is_local and not Path(config.chunks_directory).is_dir():
         raise ConfigInvalid(
