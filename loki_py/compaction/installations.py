@@ -123,7 +123,8 @@ class Installations:
         if lost := rules.lost_overrides(self._before, tenant):
             return (
                 f"the overrides no longer set {' and '.join(lost)} for '{tenant}', "
-                f"which shortens its retention; if that is right, run {CONFIRM_COMMAND}"
+                "and its retention is now shorter; if that is right, run "
+                f"{CONFIRM_COMMAND}"
             )
         is_reread = self._misread and self.rules.overrides.limits_of(tenant).is_reread
         if is_reread and self._misread and rules.is_shorter_than(self._misread, tenant):
