@@ -5,7 +5,7 @@ The windows of consecutive steps may overlap or leave gaps.
 
 import numpy as np
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from logql.engine import batch, points, run_query
 
@@ -113,6 +113,8 @@ def test_quantiles_of_overlapping_windows_equal_sorting_each_window(samples, qua
     st.floats(0, 1),
     st.booleans(),
 )
+@example([0.9] * 80, 0.3, False)
+@example([0.9] * 80, 0.3, True)
 def test_quantiles_are_exact_with_few_or_many_windows(samples, quantile, many):
     """Few and many windows use different algorithms; both match a plain sort.
 
@@ -133,6 +135,8 @@ def test_quantiles_are_exact_with_few_or_many_windows(samples, quantile, many):
             lower, weight = int(rank), rank - int(rank)
             upper = min(lower + 1, len(inside) - 1)
             want = inside[lower] * (1 - weight) + inside[upper] * weight
+            if inside[lower] == inside[upper] and np.isfinite(inside[lower]):
+                want = inside[lower]  # not moved by rounding
             assert value == want or (np.isnan(value) and np.isnan(want))
 
 
