@@ -1,5 +1,6 @@
 """Fuzzing: every mutated query or template is either accepted or cleanly rejected."""
 
+import gc
 import json
 import random
 import resource
@@ -95,6 +96,9 @@ def test_a_million_damaged_queries_are_parsed_or_refused_quickly():
 
     A measured run took 95 s on one core, and the process used at most 80 MB.
     """
+    # A full collection of what earlier tests have left would count as a query's time.
+    gc.collect()
+    gc.freeze()
     before = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
 
     parsed, slowest = parse_damaged(QUERIES_NIGHTLY, seed=3)
