@@ -97,9 +97,9 @@ def metric(server, name):
 
 
 def tail(server):
-    return connect(
-        f"ws://127.0.0.1:{server.port}/loki/api/v1/tail?query=%7Bapp=%22a%22%7D"
-    )
+    """A push that overtakes the tail counts as stored, so `start` must cover it."""
+    params = f"query=%7Bapp=%22a%22%7D&start={START_NS}"
+    return connect(f"ws://127.0.0.1:{server.port}/loki/api/v1/tail?{params}")
 
 
 def is_alive(pid):
