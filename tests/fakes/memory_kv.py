@@ -73,19 +73,16 @@ class MemoryKv:
         puts: Mapping[str, bytes | None],
         *,
         lease: int = 0,
-        expected: Mapping[str, int] | None = None,
+        expected: Mapping[str, int | KvEntry] | None = None,
     ) -> int:
         """Apply all puts atomically."""
         await self._round_trip()
         if self.is_full and any(value is not None for value in puts.values()):
             raise KvUnavailable("database space exceeded")
-        for key, revision in (expected or {}).items():
+        for key, former in (expected or {}).items():
             entry = self._entries.get(key)
-            found = 0 if entry is None else entry.revision
-            if found != revision:
-                raise RevisionConflict(
-                    f"key {key} has revision {found}; expected {revision}"
-                )
+            if former not in (entry, 0 if entry is None else entry.revision):
+                raise RevisionConflict(f"key {key} has {entry}; expected {former}")
         if lease and lease not in self._leases:
             raise LeaseGone(f"lease {lease:x} is gone")
         self._revision += 1

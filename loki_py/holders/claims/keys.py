@@ -15,7 +15,7 @@ from loki_py.errors import CorruptData
 from loki_py.holders.claims.desc import UNVOUCHED, ClaimsHeader, decode_header
 from loki_py.holders.desc import Keys
 from loki_py.holders.keys import keys_in
-from loki_py.ring.kv.abc import KvStore, RevisionConflict
+from loki_py.ring.kv.abc import KvEntry, KvStore, RevisionConflict
 from loki_py.ring.settings import RingSettings
 
 WRITTEN_MAX = 100
@@ -53,10 +53,12 @@ class ClaimKeys:
         }
         return HoldersListing(listing.revision, keys_in(listing, holders), headers)
 
-    async def header_revision(self, disk_id: str) -> int:
-        """Return the revision of a disk's header; 0 if it has none."""
+    async def read_header(self, disk_id: str) -> StoredHeader:
+        """Return a disk's header; its revision is 0 if there is none."""
         key = self._header_key(disk_id)
-        return (await self._kv.read(key, keys_only=True)).revision_of(key)
+        if entry := (await self._kv.read(key)).entries.get(key):
+            return StoredHeader(decode_header(entry.value), entry.revision)
+        return StoredHeader(UNVOUCHED, 0)
 
     async def read(self, disk_id: str) -> dict[str, int]:
         prefix = self._settings.claims_prefix(disk_id)
@@ -73,6 +75,7 @@ class ClaimKeys:
         changes: Mapping[str, int | None],
         *,
         revision: int,
+        former: ClaimsHeader | None = None,
     ) -> int:
         """Write the header and some claims; return the header's new revision.
 
@@ -80,6 +83,8 @@ class ClaimKeys:
             changes: the new claim of each tenant; None removes it. Many of them need
                 several transactions, so a failure may leave some of them written.
             revision: that of the header so far.
+            former: the header so far; needed unless `revision` was read just now.
+                After a restore, a withdrawal may get the revision of a lost write.
 
         Raises: RevisionConflict.
         """
@@ -89,10 +94,13 @@ class ClaimKeys:
             (prefix + tenant, None if claim is None else b"%d" % claim)
             for tenant, claim in changes.items()
         ]
+        encode = msgspec.json.encode
+        expected = KvEntry(encode(former), revision) if former else revision
         for start in range(0, max(len(puts), 1), WRITTEN_MAX):
             some = dict(puts[start : start + WRITTEN_MAX])
-            some[key] = msgspec.json.encode(header)
-            revision = await self._kv.write(some, expected={key: revision})
+            some[key] = value = encode(header)
+            revision = await self._kv.write(some, expected={key: expected})
+            expected = KvEntry(value, revision)
         return revision
 
     async def withdraw_all(self) -> None:

@@ -139,8 +139,8 @@ class OwnClaims:
         is_check_due = self._clock.monotonic_ns() >= self._check_ns
         async with self._writing:
             if self._revision and is_check_due:
-                stored = await self._keys.header_revision(self._tenure().disk_id)
-                if stored != self._revision:
+                stored = await self._keys.read_header(self._tenure().disk_id)
+                if stored != (self._header, self._revision):
                     self._revision = 0
             if not self._revision:
                 await self._reset()
@@ -198,10 +198,11 @@ class OwnClaims:
 
     async def _reset(self) -> None:
         """Claim everything, and find out which claims etcd has; under the lock."""
-        disk_id = self._tenure().disk_id
-        revision = await self._keys.header_revision(disk_id)
-        revision = await self._keys.write(disk_id, UNVOUCHED, {}, revision=revision)
-        self._header = UNVOUCHED
+        disk_id, started_ns = self._tenure()
+        header = ClaimsHeader(VERSION, started_ns)  # no other process writes this one
+        _, revision = await self._keys.read_header(disk_id)
+        revision = await self._keys.write(disk_id, header, {}, revision=revision)
+        self._header = header
         self._has_old_vouchers = True
         self._offered.clear()
         review_ns = self._clock.monotonic_ns() + self._index_lag_ns + CHECK_NS
@@ -257,7 +258,11 @@ class OwnClaims:
         if not revision:
             raise RevisionConflict("an earlier write of claims has failed")
         self._revision = await self._keys.write(
-            self._tenure().disk_id, header, changes, revision=revision
+            self._tenure().disk_id,
+            header,
+            changes,
+            revision=revision,
+            former=self._header,
         )
         self._header = header
         self._writes.inc(len(changes))

@@ -84,7 +84,7 @@ class KvStore(Protocol):
         puts: Mapping[str, bytes | None],
         *,
         lease: int = 0,
-        expected: Mapping[str, int] | None = None,
+        expected: Mapping[str, int | KvEntry] | None = None,
     ) -> int:
         """Write all keys if no expected revision has changed; return the new revision.
 
@@ -93,6 +93,8 @@ class KvStore(Protocol):
             lease: the keys are deleted when this lease ends; 0 means no lease. Any
                 previous lease of the keys is replaced.
             expected: the revision that a key must still have; 0 if it must not exist.
+                An entry requires its value too, because a restored store gives its
+                revisions to other writes.
 
         Raises: RevisionConflict, LeaseGone.
         """

@@ -20,6 +20,7 @@ from collections.abc import (
     Sequence,
 )
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import Any
 
 import grpc
@@ -102,14 +103,17 @@ class EtcdKv:
         puts: Mapping[str, bytes | None],
         *,
         lease: int = 0,
-        expected: Mapping[str, int] | None = None,
+        expected: Mapping[str, int | KvEntry] | None = None,
     ) -> int:
         expected = expected or {}
         request = rpc.TxnRequest()
-        for key, revision in expected.items():
-            request.compare.add(
-                key=key.encode(), target="MOD", result="EQUAL", mod_revision=revision
-            )
+        for key, former in expected.items():
+            require = partial(request.compare.add, key=key.encode(), result="EQUAL")
+            if isinstance(former, KvEntry):
+                require(target="MOD", mod_revision=former.revision)
+                require(target="VALUE", value=former.value)
+            else:
+                require(target="MOD", mod_revision=former)
         for key, value in puts.items():
             if value is None:
                 delete = rpc.DeleteRangeRequest(key=key.encode())

@@ -274,6 +274,32 @@ async def test_push_notices_a_rollback_without_the_bucket(world, a):
     assert await world.claims_of("a") is None
 
 
+@pytest.mark.parametrize("tenants", [(), ("u",)])
+@pytest.mark.parametrize("is_vouched", [True, False])
+async def test_withdrawal_that_gets_the_revision_of_a_lost_write_is_noticed(
+    world, a, is_vouched, tenants
+):
+    snapshot = world.kv.snapshot()
+    await a.push("t")
+    if not is_vouched:
+        await world.keys.withdraw_all()
+        world.store.is_down = True
+        with pytest.raises(Unavailable):
+            await a.update(after_s=10)
+        world.store.is_down = False
+    lost = (await world.keys.read_holders()).headers["a"].revision
+
+    world.kv.restore(snapshot)
+    for _ in range(lost - 1 - (await world.kv.read("other")).revision):
+        await world.kv.write({"other": b""})
+    await world.keys.withdraw_all()
+    assert (await world.keys.read_holders()).headers["a"].revision == lost
+    await a.push(*tenants)
+    await a.update(after_s=10)
+
+    assert sorted(await world.claims_of("a")) == ["t", *tenants]
+
+
 @pytest.mark.usefixtures("a")
 async def test_reader_that_lacks_a_holder_learns_no_claims(world):
     await world.register("b")

@@ -10,7 +10,7 @@ from fakes.memory_kv import MemoryKv
 
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.config.ring_schema import EtcdConfig
-from loki_py.ring.kv.abc import LeaseGone, RevisionCompacted, RevisionConflict
+from loki_py.ring.kv.abc import KvEntry, LeaseGone, RevisionCompacted, RevisionConflict
 from loki_py.ring.kv.etcd import EtcdKv
 
 NS_PER_S = 1_000_000_000
@@ -102,6 +102,17 @@ async def test_expected_revision_zero_requires_the_key_to_be_absent(case):
 
     with pytest.raises(RevisionConflict):
         await case.kv.write({"/a": b"2"}, expected={"/a": 0})
+
+
+async def test_expected_entry_requires_both_its_value_and_its_revision(case):
+    revision = await case.kv.write({"/a": b"1"})
+
+    for wrong in (KvEntry(b"2", revision), KvEntry(b"1", revision + 1)):
+        with pytest.raises(RevisionConflict):
+            await case.kv.write({"/a": b"3"}, expected={"/a": wrong})
+    await case.kv.write({"/a": b"3"}, expected={"/a": KvEntry(b"1", revision)})
+
+    assert (await case.kv.read("/a")).entries["/a"].value == b"3"
 
 
 async def test_write_can_be_conditional_on_keys_that_it_does_not_write(case):
