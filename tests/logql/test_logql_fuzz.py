@@ -120,9 +120,15 @@ def test_a_million_damaged_queries_are_parsed_or_refused_quickly():
 def test_deeply_nested_query_is_parsed_or_refused(opened, times):
     """However deep, a query never runs the parser out of stack."""
     text = (opened * times)[:131_000]
-    for query in (text, text + '{a="b"}' + ")" * times, text + "1" + ")" * times):
-        with suppress(QueryInvalid):
-            print_expr(parse(query))
+
+    with pytest.raises(QueryInvalid):
+        parse(text)
+    for query in (text + '{a="b"}' + ")" * times, text + "1" + ")" * times):
+        try:
+            expr = parse(query)
+        except QueryInvalid:
+            continue
+        assert parse(print_expr(expr)) == expr
 
 
 def test_damaged_template_is_rendered_or_refused(nightly):
