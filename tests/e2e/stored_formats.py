@@ -7,8 +7,8 @@ PROGRAM is the `loki-py` of a release. Unlike the archive of `stored.py`, this o
 packs large enough for Bloom filters, rollups and promoted columns, both flushed and
 merged; replaced objects; delete requests in every state; rules, alerts, deliveries and
 samples; a view; the objects of the compactor, the feeder and the lake; a day in
-windows, with a pack that a later merge kept; and a WAL record of two tenants. The
-folder `backup` is the release's own backup of it.
+windows, with a pack that a later merge kept; a horizon; a sidecar; and a WAL record of
+two tenants. The folder `backup` is the release's own backup of it.
 `e2e_cluster/stored_cluster.py` writes what only a cluster stores.
 """
 
@@ -55,11 +55,15 @@ rules:
 
 VIEW = {"name": "Errors ☃", "state": {"query": '{app="web"}', "from": "now-6h"}}
 
-SMALL_WINDOWS = """
+SMALL_LIMITS = """
 from loki_py.compaction import windows
+from loki_py.ingester.blocks import sidecars
 windows.JOB_BYTES, windows.PACK_BYTES_MIN = 200_000, 20_000
+sidecars.LINE_BYTES_MIN = 0
 """
-"""Makes the server treat the archive's small day like a large one."""
+"""Makes the server treat the archive's small day and flushes like large ones."""
+
+OVERRIDES = "overrides: {sized: {retention_bytes: 40KB}, aged: {retention_period: 2d}}\n"
 
 
 def webhook_settings(receiver):
@@ -223,6 +227,16 @@ def alerts_of(server):
     return [[each["labels"], each["state"], each["activeAt"]] for each in alerts]
 
 
+def write_expired(server, clock):
+    """Let retention destroy a day, which leaves a horizon."""
+    push(server, "aged", START_NS - 4 * DAY_NS, 10)
+    send(server, "aged", "POST", "/flush")
+    compact(server)
+    clock.advance(3 * HOUR_NS)
+    compact(server)
+    assert list(server.data.glob("chunks/@horizons/aged/*.json"))
+
+
 def write_flushed(server, clock):
     """Store one day of merged packs, one day of flushed packs, and delete requests."""
     for hour in (9, 10):
@@ -270,7 +284,7 @@ def write_unflushed(server, clock):
     """Create a hot tier, an unflushed block file, a WAL, and the ruler's files."""
     server.settings["ingester.hot_tier_size"] = "2GB"
     server.restart()
-    push(server, "shop", START_NS + 34 * HOUR_NS, 100)
+    push(server, "shop", START_NS + 34 * HOUR_NS, 300)
     send(server, "shop", "POST", "/flush")
     push(server, "shop", START_NS + 35 * HOUR_NS, 200)
     server.restart()
@@ -286,7 +300,7 @@ def write_unflushed(server, clock):
 def write(name, program, directory):
     clock = MovedClock(directory, START_NS)
     overrides = directory / "overrides.yaml"
-    overrides.write_text("overrides: {sized: {retention_bytes: 40KB}}\n")
+    overrides.write_text(OVERRIDES)
     settings = settings_of(directory, free_port()) | {"ingester.hot_tier_size": "0B"}
     add_source(directory, "old.log")
     with (
@@ -296,11 +310,13 @@ def write(name, program, directory):
     ):
         server.settings |= feeder | webhook_settings(webhook) | {"lake.enabled": "true"}
         python = str(program.with_name("python"))
-        server.prefix = clock.prefix + running_first(SMALL_WINDOWS, python)
+        server.prefix = clock.prefix + running_first(SMALL_LIMITS, python)
         server.start()
         until(lambda: receipts_of(server))
+        write_expired(server, clock)
         write_flushed(server, clock)
         write_unflushed(server, clock)
+        assert list(server.data.glob("flush/*.sidecar"))
         recorded = {
             "responses": responses_of(server),
             "deletes": {tenant: delete_requests(server, tenant) for tenant in TENANTS},

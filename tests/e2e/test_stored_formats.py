@@ -4,6 +4,7 @@ import json
 import shutil
 import subprocess
 from functools import partial
+from pathlib import Path
 
 import cramjam
 import pyarrow.parquet as pq
@@ -35,12 +36,20 @@ from stored_formats import (
 )
 
 from launcher.member import PROGRAM
+from loki_py.chunks.pack.sidecar import open_sidecar
+from loki_py.deletion.horizons import horizons_of
+from loki_py.storage.filesystem import FilesystemStore
 
 FRAME_HEADER_BYTES = 16
 SAMPLES_HEADER_BYTES = FRAME_HEADER_BYTES + 12
+RELEASES = "a370f99", "f25f94c5", "c6be589c", "6369808a", "fefeb418", "7a67cee7"
 
 
-@pytest.fixture(params=["a370f99", "f25f94c5", "c6be589c", "6369808a", "fefeb418"])
+def since(release):
+    return pytest.mark.parametrize("release", RELEASES[RELEASES.index(release) :])
+
+
+@pytest.fixture(params=RELEASES)
 def release(request):
     return request.param
 
@@ -61,6 +70,18 @@ def test_archived_packs_have_promoted_fields_rollups_and_bloom_filters(stored):
             kinds.add(json.loads(footer.metadata[parts[-1]])["in_grid"])
 
     assert kinds == {True, False}  # Bloom filters of flushed and of merged packs
+
+
+@pytest.mark.parametrize("release", ["7a67cee7"])
+def test_archived_shapes_sidecar_and_horizon_are_read(stored):
+    packs = stored.glob("data/chunks/shop/packs/*/*")
+    [data] = map(Path.read_bytes, stored.glob("data/flush/*.sidecar"))
+    sidecar = open_sidecar(lambda start, size: data[start : start + size], len(data))
+    [horizon] = horizons_of(FilesystemStore(stored / "data/chunks"), "aged").values()
+
+    assert any(opened(pack.read_bytes()).footer.shapes for pack in packs)
+    assert sidecar.footer.tenant == "shop"
+    assert horizon.retention.period_ns == 48 * HOUR_NS
 
 
 def recorded_responses(recorded):
@@ -160,7 +181,7 @@ def test_rules_and_alerts_are_restored_and_queued_samples_are_sent(stored):
     assert unpacked(first).startswith(unpacked(request))
 
 
-@pytest.mark.parametrize("release", ["c6be589c", "6369808a", "fefeb418"])
+@since("c6be589c")
 def test_views_are_listed_and_a_delivered_alert_is_resolved_but_not_sent_again(stored):
     with HttpReceiver() as webhook:
         settings = settings_of(stored, 1) | webhook_settings(webhook)
@@ -176,7 +197,7 @@ def test_views_are_listed_and_a_delivered_alert_is_resolved_but_not_sent_again(s
     assert [json.loads(each)["status"] for each in messages] == ["resolved"]
 
 
-@pytest.mark.parametrize("release", ["f25f94c5", "c6be589c", "6369808a", "fefeb418"])
+@since("f25f94c5")
 def test_feeder_and_lake_resume_from_their_stored_state(stored):
     snapshots = "data/chunks/fed/lake/metadata/*.metadata.json"
     [old_snapshot] = stored.glob(snapshots)
@@ -204,7 +225,7 @@ def test_feeder_and_lake_resume_from_their_stored_state(stored):
     )
 
 
-@pytest.mark.parametrize("release", ["6369808a", "fefeb418"])
+@since("6369808a")
 @pytest.mark.parametrize("is_updated", [False, True])
 def test_backup_is_restored_as_it_is_and_after_an_update(stored, is_updated):
     recorded = json.loads((stored / "recorded.json").read_text(encoding="utf-8"))

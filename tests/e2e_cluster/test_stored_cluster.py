@@ -5,7 +5,7 @@ from e2e_cluster.harness import Cluster
 from e2e_cluster.stored_cluster import LINES, START_NS, restore
 
 
-@pytest.mark.parametrize("release", ["c6be589c", "6369808a", "fefeb418"])
+@pytest.mark.parametrize("release", ["c6be589c", "6369808a", "fefeb418", "7a67cee7"])
 def test_members_keep_their_disks_their_lines_and_the_running_repair(tmp_path, release):
     with Cluster(tmp_path) as cluster:
         nodes = restore(release, cluster)

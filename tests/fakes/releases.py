@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-RELEASED = "fefeb418"
+RELEASED = "7a67cee7"
 
 
 def extract(commit, folder, *paths):

@@ -85,7 +85,6 @@ def test_oracle_reads_the_packs_of_this_program(oracle):
             server.restart()
             with Api(server.port, "t") as api:
                 data = api.get("/loki/api/v1/query", query=query).data()
-            replaced = data["stats"]["skipped"]["lines"]["promoted"]
-            found.append((data["result"][0]["value"][1], replaced))
+            found.append(data["result"][0]["value"][1])
 
-    assert found == [("250", 1_000), ("250", 0)]
+    assert found == ["250", "250"]

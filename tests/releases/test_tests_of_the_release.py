@@ -8,7 +8,7 @@ import sys
 
 import pytest
 from fakes.releases import ROOT, extract
-from releases.differences import ORACLE, OUTDATED_TESTS, RENAMED
+from releases.differences import ORACLE, OUTDATED_TESTS
 
 pytestmark = [pytest.mark.nightly, pytest.mark.timeout(1_800)]
 
@@ -33,11 +33,6 @@ def test_only_outdated_tests_fail(tmp_path, path):
         shutil.rmtree(tmp_path / name)
     for name in (*FROM_TODAY, ".venv"):
         (tmp_path / name).symlink_to(ROOT / name)
-    for file in (tmp_path / "tests").rglob("*.py"):
-        text = file.read_text()
-        for pattern, today in RENAMED.items():
-            text = re.sub(pattern, today, text)
-        file.write_text(text)
     options = "-rfE", "--tb=short", "--continue-on-collection-errors"
     environment = {k: v for k, v in os.environ.items() if not k.startswith("PYTEST_")}
 
