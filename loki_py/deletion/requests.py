@@ -1,5 +1,6 @@
 """Delete requests: their queries, their files, and the entries they remove. Pure."""
 
+import re
 from dataclasses import dataclass
 from enum import Enum
 
@@ -9,12 +10,18 @@ from loki_py.base.encoding.checksum import crc32c
 from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.errors import CorruptData, QueryInvalid, UnknownVersion, ValidationFailed
 from loki_py.logql import ast
+from loki_py.logql.empty_filters import as_in_loki
 from loki_py.logql.parser import parse_log_query
+from loki_py.logql.printer import print_expr
 from loki_py.logql.row_test import row_test_of
 from loki_py.logql.traits import is_repeatable
 from loki_py.model.tombstones import Tombstone
 
 VERSION = 1
+
+_STRING_OR_COMMENT = re.compile(
+    r'`[^`]*`|"(?:\\.|[^"\\])*"|(?:#|//)[^\n]*|/\*(?s:.*?)\*/'
+)
 
 
 class RequestState(Enum):
@@ -90,16 +97,39 @@ def decode_request(data: bytes) -> DeleteRequest:
 
 
 def deleting_query(text: str) -> ast.LogQuery:
-    """Return the query of a delete request, parsed.
+    """Return the query of a new delete request, parsed.
 
-    Raises: ValidationFailed.
+    Raises: ValidationFailed, also if it would not delete what it returns as a query.
     """
+    query = _stored_query(text)
+    if _without_raw_returns(text) != text:
+        raise ValidationFailed(
+            "a string in backquotes has a carriage return; in a delete request, write "
+            "it as \\r in double quotes"
+        )
+    if (meant := as_in_loki(query)) != query:
+        raise ValidationFailed(
+            "a filter has an empty expression or alternative, which a query ignores; "
+            f"to delete what that query returns, write {print_expr(meant)}"
+        )
+    return query
+
+
+def _stored_query(text: str) -> ast.LogQuery:
+    """Parse a query by the rules of docs/formats/deletes.md, which never change."""
     if not text:
         raise ValidationFailed("query not set")
     try:
-        return parse_log_query(text, allows_any=True)
+        return parse_log_query(_without_raw_returns(text), allows_any=True)
     except QueryInvalid:
         raise ValidationFailed("invalid query expression") from None
+
+
+def _without_raw_returns(text: str) -> str:
+    def stripped(found: re.Match[str]) -> str:
+        return found[0].replace("\r", "") if found[0][0] == "`" else found[0]
+
+    return _STRING_OR_COMMENT.sub(stripped, text) if "\r" in text else text
 
 
 def has_filter(query: ast.LogQuery) -> bool:
@@ -108,7 +138,7 @@ def has_filter(query: ast.LogQuery) -> bool:
 
 
 def tombstone_of(request: DeleteRequest) -> Tombstone:
-    query = deleting_query(request.query)
+    query = _stored_query(request.query)
     passes = row_test_of(query.stages)
     return Tombstone(
         query.matchers,

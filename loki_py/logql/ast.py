@@ -9,7 +9,7 @@ so that a plan made from a tree needs no error paths for them.
 
 import operator
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
 from typing import Any, TypeAlias
 
@@ -547,3 +547,16 @@ MetricExpr: TypeAlias = (
 )
 
 Expr: TypeAlias = LogQuery | MetricExpr
+
+
+def rewritten(
+    expr: MetricExpr, rewrite: Callable[[MetricExpr], MetricExpr]
+) -> MetricExpr:
+    """Return the expression with every node rewritten, operands first."""
+    match expr:
+        case VectorAggregation() | LabelReplace():
+            expr = replace(expr, operand=rewritten(expr.operand, rewrite))
+        case BinaryOperation(_, left, right):
+            left, right = rewritten(left, rewrite), rewritten(right, rewrite)
+            expr = replace(expr, left=left, right=right)
+    return rewrite(expr)

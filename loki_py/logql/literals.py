@@ -222,9 +222,7 @@ _SHORT = bytes.maketrans(b"abfnrtv", b"\a\b\f\n\r\t\v")
 def unquote(literal: str) -> str:
     """Return the text in a quoted literal; escaped invalid UTF-8 becomes U+FFFD."""
     body = literal[1:-1]
-    if literal[0] == "`":
-        return body.replace("\r", "")
-    if "\\" not in body:
+    if literal[0] == "`" or "\\" not in body:
         return body
     return _ESCAPE.sub(_unescaped, body.encode()).decode(errors="replace")
 

@@ -11,6 +11,7 @@ from loki_py.errors import QueryInvalid
 from loki_py.logql.ast import Expr, LogQuery
 from loki_py.logql.checks import SELECTOR_TOO_WIDE, check_stages, is_selective
 from loki_py.logql.cursor import Cursor
+from loki_py.logql.empty_filters import as_in_loki
 from loki_py.logql.lexer import has_tokens
 from loki_py.logql.parser_metric import MetricParser
 from loki_py.model.matchers import Matcher
@@ -27,14 +28,14 @@ TOKENS_MAX = 4_000
 
 
 def parse(text: str) -> Expr:
-    """Parse a query, and validate the patterns and templates of its stages."""
+    """Return the query to run; validate the patterns and templates of its stages."""
     return _cached(text) if len(text) <= PARSED_CHARS_MAX else _checked(text)
 
 
 def _checked(text: str) -> Expr:
     expr = parse_syntax(text)
     check_stages(expr)
-    return expr
+    return as_in_loki(expr)
 
 
 _cached = lru_cache(PARSED_CACHED_MAX)(_checked)
@@ -49,7 +50,7 @@ def parse_syntax(text: str) -> Expr:
 
 
 def parse_log_query(text: str, *, allows_any: bool = False) -> LogQuery:
-    """Return a log query; with `allows_any` its selector may match every stream."""
+    """Return a log query as written; with `allows_any` it may select every stream."""
     expr = _parse(text, allows_any_selector=allows_any)
     check_stages(expr)
     if not isinstance(expr, LogQuery):

@@ -21,7 +21,6 @@ from loki_py.logql.exec.range_plan import (
     CompiledRange,
     compiled_range,
     ranges_of,
-    rewritten,
     scan_of,
     windows_of,
     with_pushed_groupings,
@@ -152,7 +151,7 @@ def _compiled_of(
     else:
         grouped = with_pushed_groupings(expr)
         if instant:
-            grouped = rewritten(grouped, long_sum_without_empty)
+            grouped = ast.rewritten(grouped, long_sum_without_empty)
         ranges, result = ranges_of(grouped), result_range_of(grouped)
         compiled = _CompiledMetric(
             grouped,

@@ -30,7 +30,7 @@ from loki_py.logql import ast
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import Leaf, MetricPlan, Plan
 from loki_py.logql.query_spec import LeafSpec, QuerySpec
-from loki_py.logql.traits import differences_from_loki, is_repeatable
+from loki_py.logql.traits import is_repeatable
 from loki_py.model.label_policy import LabelPolicy
 from loki_py.model.matchers import Conditions
 from loki_py.model.results import Data, Matrix, Result, Streams, Vector
@@ -389,7 +389,7 @@ class Querier:
         cost = replace(
             cost, rows_matched=result.rows_matched, rows_returned=_rows_of(result.data)
         )
-        return QueryResponse(result, cost, warnings + differences_from_loki(query.expr))
+        return QueryResponse(result, cost, warnings)
 
     async def _evaluate(
         self, query: "_Query", context: QueryContext

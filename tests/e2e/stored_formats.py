@@ -63,7 +63,9 @@ sidecars.LINE_BYTES_MIN = 0
 """
 """Makes the server treat the archive's small day and flushes like large ones."""
 
-OVERRIDES = "overrides: {sized: {retention_bytes: 40KB}, aged: {retention_period: 2d}}\n"
+OVERRIDES = (
+    "overrides: {sized: {retention_bytes: 40KB}, aged: {retention_period: 2d}}\n"
+)
 
 
 def webhook_settings(receiver):

@@ -192,7 +192,7 @@ def test_unquote_reverses_quote(text):
 def test_unquote_decodes_byte_and_unicode_escapes():
     assert unquote(r'"\x41\102\u00e9\U0001F680\t\""') == 'AB\u00e9\U0001f680\t"'
     assert unquote(r'"\xff"') == "\ufffd"
-    assert unquote("`a\\n\r`") == "a\\n"
+    assert unquote("`a\\n\r`") == "a\\n\r"
 
 
 def test_json_path_is_parsed_into_keys_and_indices():

@@ -17,7 +17,7 @@ from loki_py.logql.required_strings import regexp_clauses
     [
         ('|= "abc" != "no" |= "def"', (("abc",), ("def",))),
         ('|= "abc" or "def"', (("abc", "def"),)),
-        ('|= "abc" or ""', ()),
+        ('|= "abc" or ""', (("abc",),)),
         ('|~ "ab+c"', (("ab",), ("c",))),
         ('|~ "id=(one|two) x*end"', (("id=",), ("one", "two"), (" ",), ("end",))),
         ('|~ "(?i)status task"', (("tatu",),)),

@@ -295,22 +295,6 @@ async def test_no_cache_is_used_under_a_delete_request_that_reads_the_clock(stor
     assert (read.reused_ns, read.results_found) == (0, 0)
 
 
-@pytest.mark.parametrize(
-    ("text", "warns"),
-    [
-        (ALL + ' | logfmt | route=~""', True),
-        (f'rate({ALL} | n > 1 or (a="b" and route=~``) | route=~"" [1m])', True),
-        (f'1 + sum_over_time({ALL} | logfmt | unwrap n | route=~"" [1m])', True),
-        ('{app="a", route=~""} |~ "" | route="" | route=~".*"', False),
-    ],
-)
-async def test_every_refresh_warns_of_an_empty_regexp_for_a_label(store, text, warns):
-    for _ in range(2):
-        warnings = (await store.query(text)).warnings
-
-        assert ['write route=~".*"' in each for each in warnings] == [True] * warns
-
-
 async def test_remembered_result_holds_and_counts_only_the_packs_of_its_range(store):
     results, sizes = store.querier._results.objects, []
     for age_s in (1_000, 2_000, 100):

@@ -15,7 +15,9 @@ class Correction(NamedTuple):
     right: object
 
 
-CORRECTIONS: dict[str, Correction] = {}
+CORRECTIONS = {
+    "empty_regexp": Correction("the panel is blank, with a warning", (1, 0)),
+}
 """By the name of a step in `mixture`."""
 
 OUTDATED_TESTS: dict[str, str] = {}

@@ -221,7 +221,7 @@ def equal_values(user):
 def empty_regexp(user):
     user.store(({"app": "a"}, [(user.now_ns, "route=/")]))
     found = user.get("query_range", query='{app="a"} | logfmt | route=~""')
-    return found["data"]["result"], len(found.get("warnings", ()))
+    return len(found["data"]["result"]), len(found.get("warnings", ()))
 
 
 WEIGHTS = {

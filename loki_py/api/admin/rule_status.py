@@ -11,7 +11,7 @@ from loki_py.base.time_units import NS_PER_S
 from loki_py.config.units import print_time
 from loki_py.errors import QueryInvalid
 from loki_py.logql.literals import print_float
-from loki_py.logql.parser import parse
+from loki_py.logql.parser import parse_syntax
 from loki_py.logql.printer import print_expr
 from loki_py.ruler.alerts import Alert
 from loki_py.ruler.catalog import GroupStatus
@@ -163,7 +163,7 @@ def _alert_shown(alert: Alert) -> dict[str, Any]:
 @lru_cache(maxsize=QUERIES_CACHED_MAX)
 def _normal_form(query: str) -> str:
     try:
-        return print_expr(parse(query))
+        return print_expr(parse_syntax(query))
     except QueryInvalid:
         return query
 

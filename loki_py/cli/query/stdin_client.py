@@ -19,7 +19,6 @@ from loki_py.client.connection import QUERY, Params
 from loki_py.logql.ast import LogQuery
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import plan_of, run
-from loki_py.logql.traits import differences_from_loki
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.querier.requests import QueryCost
@@ -64,8 +63,7 @@ class StdinClient:
             rows_matched=result.rows_matched,
             streams_matched=1,
         )
-        warnings = *result.warnings, *differences_from_loki(expr)
-        return encode_result(result.data, stats_of(cost), warnings)
+        return encode_result(result.data, stats_of(cost), result.warnings)
 
     def url_of(self, _path: str, _params: Params) -> str:
         return "standard input"

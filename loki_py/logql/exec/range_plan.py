@@ -1,6 +1,6 @@
 """Plan a range aggregation: push groupings down, and build its scan and evaluator."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -61,11 +61,11 @@ def with_pushed_groupings(expr: ast.MetricExpr) -> ast.MetricExpr:
     result with far fewer series; the same holds for `max` of `max_over_time`. If series
     must stay separate, as in `avg by (a) (avg_over_time(…))`, only label `a` is built.
     """
-    expr = rewritten(rewritten(expr, average_without_empty), _with_pushed_sum)
+    expr = ast.rewritten(ast.rewritten(expr, average_without_empty), _with_pushed_sum)
     uses: dict[ast.MetricExpr, set[_Use]] = {}
     for aggregation, use in _uses_in(expr, None):
         uses.setdefault(aggregation, set()).add(use)
-    return rewritten(
+    return ast.rewritten(
         expr,
         lambda node: (
             _projected(node, uses[node])
@@ -73,19 +73,6 @@ def with_pushed_groupings(expr: ast.MetricExpr) -> ast.MetricExpr:
             else node
         ),
     )
-
-
-def rewritten(
-    expr: ast.MetricExpr, rewrite: Callable[[ast.MetricExpr], ast.MetricExpr]
-) -> ast.MetricExpr:
-    """Return the expression with every node rewritten, operands first."""
-    match expr:
-        case ast.VectorAggregation() | ast.LabelReplace():
-            expr = replace(expr, operand=rewritten(expr.operand, rewrite))
-        case ast.BinaryOperation(_, left, right):
-            left, right = rewritten(left, rewrite), rewritten(right, rewrite)
-            expr = replace(expr, left=left, right=right)
-    return rewrite(expr)
 
 
 def _with_pushed_sum(expr: ast.MetricExpr) -> ast.MetricExpr:

@@ -19,7 +19,6 @@ import pyarrow as pa
 from loki_py.cluster.protocols import WithWarnings, warnings_of
 from loki_py.config.limits import Limits, Overrides
 from loki_py.logql import ast
-from loki_py.logql.exec.range_plan import rewritten
 from loki_py.model.label_policy import matchers_in
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Conditions, Selector
@@ -82,7 +81,7 @@ def with_tenants_apart(tenant: str, expr: ast.Expr) -> ast.Expr:
         return expr
     if isinstance(expr, ast.LogQuery):
         return of_query(expr)
-    return rewritten(expr, of_range)
+    return ast.rewritten(expr, of_range)
 
 
 def _sparing_tenant(stage: ast.Stage) -> Iterator[ast.Stage]:
