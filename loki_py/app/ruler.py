@@ -146,7 +146,10 @@ def _webhooks_of(base: Base, queries: RuleQueries) -> Webhooks:
     scheme = "https" if server.http_tls_config.cert_file else "http"
     ui_url = own.ui_url or f"{scheme}://localhost:{server.http_listen_port}"
     metrics = WebhookMetrics(base.registry)
-    return Webhooks(own, ui_url, queries.lines, base.clock, metrics)
+    tenant = base.config.no_auth_tenant
+    return Webhooks(
+        own, ui_url, queries.lines, base.clock, metrics, no_auth_tenant=tenant
+    )
 
 
 def _writer_of(base: Base) -> RemoteWriter:

@@ -4,6 +4,7 @@ import ipaddress
 import socket
 from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
+from urllib.parse import urlsplit
 
 from loki_py.api.auth.audit import AuditLog
 from loki_py.api.auth.sites import Sites
@@ -44,16 +45,23 @@ _log = logger_of("security")
 TLS_HEADERS: Headers = (("strict-transport-security", "max-age=31536000"),)
 
 
-def sites_of(config: Config, address: str) -> Sites:
-    """Return which web pages may send requests to a listener.
+def sites_of(config: Config) -> Sites:
+    """Return which web pages may send requests.
 
-    If the store needs no token and is only reachable from this machine, the `Host`
-    header is checked too.
+    With tokens any name will do, because a foreign page has no token.
     """
+    server = config.server
+    names = (
+        socket.gethostname(),
+        server.http_listen_address,
+        server.admin_listen_address,
+        config.common.instance_addr,
+        urlsplit(config.ruler.ui_url).hostname or "",
+    )
     return Sites(
-        frozenset(config.server.http_allowed_origins),
-        checks_names=not (config.security.enabled or _is_remotely_reachable(address)),
-        names=frozenset({socket.gethostname().lower()}),
+        frozenset(server.http_allowed_origins),
+        checks_names=not config.security.enabled,
+        names=frozenset(map(str.lower, names)),
     )
 
 

@@ -354,7 +354,6 @@ def _front_of(
     is_first: bool = True,
 ) -> Front:
     process = backends.process
-    server = process.config.server
 
     def routes() -> "ApiServer":
         # Import late, because loading FastAPI would slow startup; see `api.front`.
@@ -365,8 +364,7 @@ def _front_of(
     async def ready(scope: Scope, receive: Receive, send: Send) -> None:
         await process.readiness()(scope, receive, send)
 
-    address = server.http_listen_address if is_first else server.admin_listen_address
-    sites = sites_of(process.config, address)
+    sites = sites_of(process.config)
     return Front(routes, pushes, context, early={"/ready": ready}, sites=sites)
 
 

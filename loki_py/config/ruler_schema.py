@@ -259,14 +259,15 @@ class WebhookConfig(ProxyConfig):
 
     Attributes:
         url: a secret, because the path of a chat's webhook is its credential.
-        tenants: whose alerts it gets.
+        tenants: whose alerts it gets, with sample lines. With None, it gets the alerts
+            of all tenants, and lines only of `no_auth_tenant`.
         repeat_ns: how often a firing alert is sent again; 0 for never.
     """
 
     url: Secret = SecretStr("")
     url_file: str = ""
     format: Literal["alertmanager", "slack"] = "alertmanager"
-    tenants: StringList = (ANY_TENANT,)
+    tenants: StringList | None = None
     sample_lines: int = Field(3, ge=0, le=10)
     send_resolved: bool = True
     repeat_ns: DurationNs = Field(4 * HOUR_NS, alias="repeat_interval")
@@ -340,7 +341,7 @@ class RulerConfig(AlertmanagerConfig):
         return [
             name
             for name, webhook in self.webhooks.items()
-            if {tenant, ANY_TENANT} & set(webhook.tenants)
+            if webhook.tenants is None or {tenant, ANY_TENANT} & set(webhook.tenants)
         ]
 
     def serves(self, tenant: str) -> bool:

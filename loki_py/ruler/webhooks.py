@@ -36,6 +36,9 @@ _log = logger_of("ruler")
 class Webhooks:
     """The connections to all webhooks; each gets one request at a time.
 
+    Args:
+        no_auth_tenant: see `WebhookConfig.tenants`.
+
     Attributes:
         failing: the webhooks whose last request failed, or whose files were unreadable.
     """
@@ -47,8 +50,10 @@ class Webhooks:
         find_lines: FindLines,
         clock: Clock,
         metrics: WebhookMetrics,
+        *,
+        no_auth_tenant: str = "fake",
     ) -> None:
-        self.config, self.clock = config, clock
+        self.config, self.clock, self._no_auth_tenant = config, clock, no_auth_tenant
         self._ui_url, self._find_lines, self._metrics = ui_url, find_lines, metrics
         target = partial(webhook_target, timeout_ns=config.request_ns_max)
         self._receivers = {
@@ -82,7 +87,9 @@ class Webhooks:
         """
         name, labels = alerts[0].webhook, self.config.external_labels
         own = self.config.webhooks[name]
-        samples = await self._samples(tenant, alerts[:DETAILED_MAX], own.sample_lines)
+        gets_lines = own.tenants is not None or tenant == self._no_auth_tenant
+        lines_count = own.sample_lines if gets_lines else 0
+        samples = await self._samples(tenant, alerts[:DETAILED_MAX], lines_count)
         try:
             # With the status taken under the lock, the last message has the newest.
             async with self._locks[name]:

@@ -120,6 +120,8 @@ def test_non_browser_clients_are_still_accepted(server):
             "Sec-Fetch-Mode": "cors",
             "X-Grafana-Org-Id": "1",
         }
+        node = {"Accept-Language": "*", "Sec-Fetch-Mode": "cors"}
         assert api.get("/flush").status == 204
+        assert api.request("GET", "/flush", headers=node).status == 204
         assert api.request("GET", "/loki/api/v1/labels", headers=grafana).status == 200
         assert api.request("HEAD", "/ready").status == 200

@@ -37,7 +37,7 @@ class Setup:
 
     async def start(self, owns=None, **hooks):
         webhooks = {
-            name: {"url": f"{self.receiver.url}/{name}", **own}
+            name: {"url": f"{self.receiver.url}/{name}", "tenants": ["*"], **own}
             for name, own in (hooks or {"team": {}}).items()
         }
         await self.rulers.start(self.world, owns=owns, webhooks=webhooks)
@@ -90,6 +90,14 @@ async def test_message_has_the_lines_and_the_link_of_each_series(setup):
     assert setup.world.searches[1][1].endswith('| app=""')
     state = parse_qs(urlsplit(shop["generatorURL"]).query)
     assert (state["query"], state["tenant"]) == ([query], ["t"])
+
+
+async def test_webhook_without_tenants_gets_no_lines_of_a_named_tenant(setup):
+    await setup.start(team={"tenants": None})
+
+    [message] = await setup.messages(1)
+
+    assert [each["annotations"] for each in message["alerts"]] == [{"s": "t"}]
 
 
 async def test_sample_lines_pass_the_filters_of_unwrap_and_ignore_made_up_labels(setup):

@@ -1,5 +1,6 @@
 """Fixtures for the web UI tests: a store with an hour of logs, and a browser."""
 
+import contextlib
 import json
 import os
 import time
@@ -130,17 +131,23 @@ class Reader:
             self.errors.append(f"asked {url}")
 
 
+@contextlib.contextmanager
+def launched(*arguments):
+    program = require("chromium")
+    # As root, Chromium does not start with its sandbox.
+    args = [*arguments, "--no-sandbox"] if os.geteuid() == 0 else [*arguments]
+    with sync_playwright() as playwright:
+        browser = playwright.chromium.launch(executable_path=program, args=args)
+        yield browser
+        browser.close()
+
+
 # Playwright's event loop runs in this thread until it is stopped. With a wider scope,
 # tests in other modules could not run their own event loop.
 @pytest.fixture(scope="module")
 def browser():
-    program = require("chromium")
-    # As root, Chromium does not start with its sandbox.
-    sandbox_args = ["--no-sandbox"] if os.geteuid() == 0 else []
-    with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=program, args=sandbox_args)
+    with launched() as browser:
         yield browser
-        browser.close()
 
 
 @pytest.fixture(scope="module")

@@ -4,8 +4,8 @@ Any page can make its visitor's browser send requests to us. Such requests have
 headers that browsers add and pages cannot change. Requests without these headers, as
 scripts and agents send them, are not checked.
 
-The check comes before routing, so it covers every route. A request that comes from a
-link on another site is served only if a GET of its path has no side effects.
+The check comes before routing, so it covers every route. A browser's GET never has side
+effects, because the headers of an image or a link need not show which page sent it.
 """
 
 import re
@@ -29,6 +29,9 @@ _OWN = {b"same-origin", b"none"}
 _BROWSER_HEADERS = {b"origin", b"sec-fetch-site", b"referer", b"accept-language"}
 """Headers that reveal a browser. A page cannot suppress `Accept-Language`."""
 
+_ONLY_SHOWING = {"/compactor/plan", "/ingester/prepare_shutdown"}
+"""The routes of actions whose GET changes nothing."""
+
 _PORTS = {"http": ":80", "https": ":443"}
 _HOST_SUFFIX = re.compile(r"\.?(:\d*)?$")
 """Matches the optional trailing dot and port of a `Host` header."""
@@ -51,10 +54,10 @@ class Sites:
 
     Attributes:
         origins: other sites that are allowed, such as `https://logs.example.com`.
-        checks_names: whether `Host` must be a name of this machine. This prevents DNS
+        checks_names: whether `Host` must be a name of the store. This prevents DNS
             rebinding, where a foreign site points its name at our address so that its
             requests appear to be same-origin.
-        names: names of this machine besides `localhost` and the like.
+        names: names of the store besides `localhost` and the like.
     """
 
     origins: frozenset[str] = frozenset()
@@ -84,8 +87,8 @@ class Sites:
         needs_name = self.checks_names and _may_be_rebound(headers)
         if needs_name and not self._is_ours(host):
             raise AccessDenied(
-                f"Host is '{host}', which is not a name of this machine; "
-                f"allow it in {SETTING}"
+                f"Host is '{host}', which is not a known name of this store; if it is "
+                f"yours, add http://{host} to {SETTING}"
             )
         if site in _OWN or (site is None and (not origin or _is_at(origin, host))):
             return
@@ -118,12 +121,13 @@ def refusing(
         if not is_from_browser(scope["headers"]):
             await app(scope, receive, send)
             return
+        method, path, headers = scope["method"], scope["path"], dict(scope["headers"])
         try:
             sites.check(
-                scope["method"],
-                dict(scope["headers"]),
-                lambda: not is_socket(scope) and may_be_linked(scope["path"]),
+                method, headers, lambda: not is_socket(scope) and may_be_linked(path)
             )
+            if method in _READS and not (path in _ONLY_SHOWING or may_be_linked(path)):
+                _check_is_program(path, headers)
         except AccessDenied as error:
             audit.note_refused(_call_of(scope, error.status))
             await response_of(failure_of(error))(scope, receive, send)
@@ -131,6 +135,12 @@ def refusing(
             await app(scope, receive, send)
 
     return entry
+
+
+def _check_is_program(path: str, headers: Mapping[bytes, bytes]) -> None:
+    # Node.js sends the first of these headers without the second; no browser does.
+    if b"sec-fetch-mode" not in headers or b"sec-fetch-site" in headers:
+        raise AccessDenied(f"a browser's GET changes nothing; send a POST to {path}")
 
 
 def _call_of(scope: Scope, status: int) -> AuditedCall:
@@ -161,9 +171,9 @@ def _may_be_rebound(headers: Mapping[bytes, bytes]) -> bool:
     """Return whether the request may come from a browser over plain HTTP.
 
     Only there does DNS rebinding work; with TLS, a certificate vouches for the name.
-    Pages can neither set nor remove the headers that decide this.
     """
-    # Browsers send these only over https or to localhost. Node.js sends the second.
+    # Browsers send these only over https or to localhost, and pages cannot set them.
+    # Node.js sends the second.
     if b"sec-fetch-site" in headers or b"sec-fetch-mode" in headers:
         return False
     origin = headers.get(b"origin")
@@ -171,7 +181,16 @@ def _may_be_rebound(headers: Mapping[bytes, bytes]) -> bool:
         # A browser's websocket has an origin, and uses TLS if its page does. Grafana
         # passes on the headers of its user's browser, except the origin.
         return origin is not None and not origin.startswith(b"https://")
-    return True
+    return not _is_relayed_by_grafana(headers)
+
+
+def _is_relayed_by_grafana(headers: Mapping[bytes, bytes]) -> bool:
+    """Return whether Grafana passes on a request that its user has sent to it.
+
+    In Firefox a page can choose its `User-Agent`, but not its `Connection`.
+    """
+    is_direct = headers.get(b"connection", b"").lower() == b"keep-alive"
+    return headers.get(b"user-agent", b"").startswith(b"Grafana/") and not is_direct
 
 
 def _is_link(headers: Mapping[bytes, bytes]) -> bool:

@@ -240,5 +240,4 @@ def _front_of(
         version=backends.process.version,
         has_route=lambda route: route.gate.has_tenant,
     )
-    sites = sites_of(base.config, base.config.server.http_listen_address)
-    return Front(lambda: routes, pushes, api, early={}, sites=sites)
+    return Front(lambda: routes, pushes, api, early={}, sites=sites_of(base.config))

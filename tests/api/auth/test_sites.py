@@ -158,6 +158,7 @@ def test_tls_proxy_may_forward_its_host_name():
 
 
 PROXIED = {"host": "logs.example.com", "accept-language": "*"}
+GRAFANA = PROXIED | {"user-agent": "Grafana/12.1.0"}
 PROXIED_SOCKET = PROXIED | {"sec-websocket-key": "a2V5"}
 
 
@@ -167,6 +168,7 @@ PROXIED_SOCKET = PROXIED | {"sec-websocket-key": "a2V5"}
         pytest.param("GET", NODE | PROXIED, id="Node.js"),
         pytest.param("POST", NODE | PROXIED, id="a push of Node.js"),
         pytest.param("GET", PROXIED_SOCKET, id="Grafana's tail"),
+        pytest.param("GET", GRAFANA, id="Grafana's proxy"),
         pytest.param(
             "GET",
             PROXIED_SOCKET | {"origin": "https://logs.example.com"},
@@ -182,6 +184,11 @@ def test_programs_and_tails_pass_behind_a_tls_proxy(method, headers):
     ("method", "headers"),
     [
         pytest.param("GET", PROXIED, id="a rebound page that imitates Node.js"),
+        pytest.param(
+            "GET",
+            GRAFANA | {"connection": "keep-alive"},
+            id="a rebound page that imitates Grafana",
+        ),
         pytest.param(
             "GET",
             PROXIED_SOCKET | {"origin": "http://logs.example.com"},
