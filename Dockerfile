@@ -60,7 +60,7 @@ RUN apt-get update \
         --shell /usr/sbin/nologin loki \
     && install --directory --owner=10001 --group=10001 --mode=0750 /var/loki-py /loki \
     && install --directory /etc/loki \
-    && printf 'auth_enabled: false\n' > /etc/loki/local-config.yaml
+    && printf 'auth_enabled: false\ntenants_enabled: auto\n' > /etc/loki/local-config.yaml
 
 COPY --from=build /opt/loki-py /opt/loki-py
 

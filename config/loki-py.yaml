@@ -10,10 +10,11 @@
 # read (querier), backend (compactor, ruler), or one of these components.
 target: all
 
-# With either of these, X-Scope-OrgID names the tenant. auth_enabled refuses a request
-# without that header; tenants_enabled (--tenants) gives it to no_auth_tenant.
+# X-Scope-OrgID names the tenant; a request without it belongs to no_auth_tenant, or is
+# refused with auth_enabled. With auto, a store keeps the mode that it has, and a new one
+# separates tenants. auth_enabled: false without tenants_enabled turns tenancy off.
 auth_enabled: false
-tenants_enabled: false
+tenants_enabled: auto
 no_auth_tenant: fake
 
 server:
@@ -91,7 +92,7 @@ lbac:
 
 common:
   path_prefix: ./data               # all local data is below this
-  replication_factor: 1             # ingesters that store each stream; 3 in a cluster
+  replication_factor: 1             # ingesters that store each stream; with etcd, leave it out for 3
   instance_id: ""                   # part of object names; the machine's name if empty
   instance_addr: ""                 # where others reach us; empty: where gRPC listens
   ring:                             # how the processes of a cluster find each other

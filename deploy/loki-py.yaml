@@ -1,4 +1,4 @@
-auth_enabled: true                  # tenants; without it, all logs belong to one
+auth_enabled: true                  # every request must name its tenant
 security:
   enabled: true
   tokens_file: /etc/loki-py/tokens.yaml

@@ -279,6 +279,20 @@ groups:
         annotations:
           summary: "Deletion is suspended on {{ $labels.instance }}."
 
+      - alert: LokiPyExpiryWaits
+        expr: max by (job) (loki_py_problems{kind="expiry_waits"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Expired lines are kept.
+
+      - alert: LokiPyRetentionShortened
+        expr: max by (job) (loki_py_problems{kind="retention_shortened"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: Retention was shortened.
+
       - alert: LokiPyObjectsSetAside
         expr: loki_py_problems{kind="objects_set_aside"} > 0
         for: 15m
@@ -309,10 +323,10 @@ groups:
 
       - alert: LokiPyTenantsMixed
         expr: max by (job) (loki_py_problems{kind="tenants_mixed"}) > 0
-        for: 10m
+        for: 1m
         labels: {severity: warning}
         annotations:
-          summary: Tenants are mixed.
+          summary: A second tenant is refused.
 
       - alert: LokiPyWorkerEnded
         expr: max by (job) (loki_py_problems{kind="worker_ended"}) > 0

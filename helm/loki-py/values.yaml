@@ -25,11 +25,12 @@ image:
 
 # Settings for loki-py. Its configuration keys are listed in config/loki-py.yaml.
 loki:
-  # Multi-tenancy: every request must name its tenant in X-Scope-OrgID.
-  authEnabled: false
+  # true: every request must name its tenant in X-Scope-OrgID. false: tenancy is off.
+  # null: the header is optional; a new store separates tenants, and others keep their mode.
+  authEnabled: null
   # How many ingesters hold each stream. A push needs a majority of them, so 3 tolerates
-  # the loss of one. Applies only with etcd.
-  replicationFactor: 1
+  # the loss of one. null: 3, or 1 with fewer than three ingesters or zones.
+  replicationFactor: null
   # Use "::" if pods have only IPv6 addresses; the gateway then listens on IPv6 too.
   listenAddress: 0.0.0.0
   logLevel: info
@@ -394,7 +395,8 @@ serviceAccount:
 
 rbac:
   # Let a cluster's writers read the replica count of their own StatefulSet, so that
-  # they flush when they are scaled down. README.md describes scaling without it.
+  # they flush when they are scaled down, and run the pod that carries out upgrades.
+  # README.md describes scaling and upgrading without it.
   create: true
 
 podSecurityContext:

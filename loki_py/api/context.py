@@ -76,13 +76,28 @@ class ApiContext:
 
         All requests go through this method: pushes, queries, tails and gRPC calls.
 
-        Raises: AccessDenied, TenantInvalid, ValidationFailed.
+        Raises: AccessDenied, TenantInvalid, ValidationFailed, Unavailable.
         """
+        if gate.has_tenant and self.tenancy.is_unknown:
+            self._check_is_unnamed(headers)
         try:
-            return self.caller_of(headers, gate)
+            caller = self.caller_of(headers, gate)
         except KeyUnknown as unknown:
             await unknown.fetch()
-        return self.caller_of(headers, gate)
+            caller = self.caller_of(headers, gate)
+        if gate.has_tenant and not self.tenancy.enabled:
+            is_push = gate.access is Access.WRITE
+            await self.tenancy.check_shared(headers, is_push=is_push)
+        return caller
+
+    def _check_is_unnamed(self, headers: RawHeaders) -> None:
+        """Only a request without a header or token has one tenant in every mode."""
+        if self.guard or any(key == b"x-scope-orgid" for key, _ in headers):
+            self.check_running()
+            raise NotReady(
+                "the object store has not said yet whether it separates tenants; "
+                "`loki-py status` says why"
+            )
 
     def caller_of(self, headers: RawHeaders, gate: Gate) -> Caller:
         """Like `admit`, but with only the signing keys that are known now."""
@@ -99,9 +114,24 @@ class ApiContext:
         if self.honours_policy_header and gate.access is not Access.OPEN:
             caller = caller.narrowed(policy_in(headers))
         caller.check_policy(gate)
-        if gate.has_tenant and not self.tenancy.enabled:
-            self.tenancy.note_ignored(headers)
         return caller
+
+    async def hints_on_empty(self, headers: RawHeaders) -> tuple[str, ...]:
+        """Return the warnings of an empty result whose caller may have no tenant."""
+        tenancy, keeper = self.tenancy, self.tenancy.keeper
+        if (
+            self.guard
+            or not tenancy.is_optional
+            or only_value(headers, b"x-scope-orgid")
+        ):
+            return ()
+        if keeper is None or not await keeper.others_have_lines():
+            return ()
+        hint = (
+            f"the request names no tenant, so it reads {tenancy.no_auth_tenant!r}, but "
+            "other tenants have lines; name yours in the header X-Scope-OrgID"
+        )
+        return (hint,)
 
     async def principal_of(self, headers: RawHeaders) -> Principal:
         """Return the owner of a request's token, whatever its rights.

@@ -142,7 +142,7 @@ def _push_of(path: str) -> dict[str, Any]:
 _TENANT = {
     "name": "X-Scope-OrgID",
     "in": "header",
-    "description": "The tenant; ignored unless tenancy is on.",
+    "description": "The tenant; ignored if tenancy is off.",
     "schema": {"type": "string", "pattern": r"^[a-zA-Z0-9!_*'()-]{1,150}$"},
 }
 _PARTIAL = {

@@ -5,8 +5,8 @@ limits its stop. The `environment` supplies the clock, the servers and the netwo
 real ones, or the simulator's. `data_folders`, `container`, `machine` and `memory` adapt
 the process to its host.
 
-Every process has a `base`, with `stores`, `security` and its `credentials`, `deletion`,
-`notifications` and a `status`.
+Every process has a `base`, with `stores`, `security` and its `credentials`, `tenancy`,
+`deletion`, `notifications` and a `status`. A single process has an `own_store`.
 
 A component is a row in `targets`, a function that constructs its services and its
 backend (`api.backends`), and a row in `routes`. They are `distributor`, `ingester`,
@@ -14,5 +14,5 @@ backend (`api.backends`), and a row in `routes`. They are `distributor`, `ingest
 `listeners`.
 
 `member` joins a cluster, `children` are further processes, and `checks` look for what
-is wrong.
+is wrong. `kubernetes` serves the Helm chart.
 """

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 
 from prometheus_client import CollectorRegistry
 
+from loki_py.api.auth.tenants import Tenancy
 from loki_py.app.environment import Environment
 from loki_py.app.stores import WiredStore
 from loki_py.base.runtime.clock import Clock
@@ -13,7 +14,6 @@ from loki_py.base.runtime.lifecycle import ReadinessCheck, Service
 from loki_py.base.runtime.loop_lag import LoopLag
 from loki_py.base.runtime.mirror import Mirror
 from loki_py.base.runtime.scheduler import Quotas
-from loki_py.cluster.proofs.ignored_tenants import IgnoredTenants
 from loki_py.config.overrides import FileOverrides
 from loki_py.config.schema import Config
 from loki_py.distributor.refusal_log import RefusalLog
@@ -46,7 +46,7 @@ class Base:
     overrides: FileOverrides
     store: WiredStore
     refusals: RefusalLog
-    ignored_tenants: IgnoredTenants
+    tenancy: Tenancy
     loop_lag: LoopLag
     security_digests: dict[str, bytes] = field(default_factory=dict)
     mirror: Mirror = field(default_factory=Mirror)

@@ -1,6 +1,5 @@
 """Construct the compactor of a process."""
 
-import asyncio
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -8,9 +7,9 @@ from typing import TYPE_CHECKING
 from loki_py.api.backends import CompactorBackend
 from loki_py.app.base import Base, Component
 from loki_py.app.children.merge_process import scratch_of
+from loki_py.app.deletion import Deletion, installation_id
 from loki_py.app.ingester import Ingesters
 from loki_py.app.querier import ReadPath
-from loki_py.base.runtime.clock import new_ulid
 from loki_py.base.runtime.lifecycle import Service
 from loki_py.compaction.disk_share import DiskShare
 from loki_py.compaction.holds import Holds
@@ -22,7 +21,6 @@ from loki_py.compaction.retention_rules import ActiveRetentionRules
 from loki_py.compaction.service import Compactor, HotCopies
 from loki_py.compaction.tenant import CompactorContext
 from loki_py.config.limits import RETENTION_LIMITS
-from loki_py.datadir.installation import id_in_directory
 from loki_py.deletion.store import DeleteStore
 from loki_py.errors import ConfigInvalid
 
@@ -31,7 +29,7 @@ if TYPE_CHECKING:
 
 
 def compactor_component(
-    base: Base, ingesters: Ingesters, reads: ReadPath | None
+    base: Base, ingesters: Ingesters, reads: ReadPath | None, deletion: Deletion
 ) -> Component[CompactorBackend]:
     """Construct the compactor.
 
@@ -70,12 +68,16 @@ def compactor_component(
     compactor = Compactor(
         context,
         metrics,
-        partial(_installation_id, base, ingesters),
+        partial(installation_id, base, cluster),
         own.interval_ns,
         owns=owns,
         disk=_disk_of(base, ingesters),
         scratch=scratch_of(base.config, base.instance_id),
+        on_confirmed=partial(deletion.requests.notify, "")
+        if deletion.requests
+        else None,
     )
+    base.overrides.on_change = compactor.rules_changed.set
     services: dict[str, Service] = {} if ring is None else {"compactor-ring": ring}
     services |= {f"clickhouse-{number}": sink for number, sink in enumerate(sinks)}
     services["compactor"] = compactor
@@ -90,7 +92,7 @@ def _policy_of(base: Base) -> CompactionPolicy:
 
     share_max = base.config.storage.disk_share_max
     rules = ActiveRetentionRules(overrides, share_max, own.retention_enabled)
-    installations = Installations(store, rules, base.instance_id)
+    installations = Installations(store, rules, base.instance_id, delay_ns=own.grace_ns)
     return CompactionPolicy(
         DeleteStore(store),
         overrides,
@@ -99,13 +101,6 @@ def _policy_of(base: Base) -> CompactionPolicy:
         own.cancel_ns,
         is_enabled=own.retention_enabled,
     )
-
-
-async def _installation_id(base: Base, ingesters: Ingesters) -> str:
-    if ingesters.cluster is not None:
-        return await ingesters.cluster.rings.identity.stored_cluster_id()
-    common, new_id = base.config.common, new_ulid(base.clock.now_ns())
-    return await asyncio.to_thread(id_in_directory, Path(common.path_prefix), new_id)
 
 
 def _disk_of(base: Base, ingesters: Ingesters) -> tuple[DiskShare, HotCopies] | None:

@@ -1,15 +1,22 @@
 """Construct the services that hide deleted or expired entries and accept deletes."""
 
+import asyncio
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from loki_py.app.base import Base
 from loki_py.app.notifications import notifications_of
+from loki_py.base.runtime.clock import new_ulid
 from loki_py.base.runtime.lifecycle import Service
-from loki_py.deletion.active import ActiveTombstones
+from loki_py.compaction.installations import Installations
+from loki_py.compaction.retention_rules import ActiveRetentionRules
+from loki_py.datadir.installation import id_in_directory
+from loki_py.deletion.active import AcceptedRetentions, ActiveTombstones
 from loki_py.deletion.service import Deletions
 from loki_py.deletion.store import DeleteStore
+from loki_py.model.tombstones import Retention
 
 if TYPE_CHECKING:
     from loki_py.app.member.cluster import Cluster
@@ -30,12 +37,39 @@ class Deletion:
     services: Mapping[str, Service] = field(default_factory=dict)
 
 
+class RecordedRetentions:
+    """The `AcceptedRetentions` of a main process."""
+
+    def __init__(self, base: Base, cluster: "Cluster | None") -> None:
+        self._base, self._cluster = base, cluster
+        rules = ActiveRetentionRules(base.overrides)
+        self._records = Installations(base.store.store, rules, base.instance_id)
+
+    async def read(self) -> Mapping[str, Retention] | None:
+        records, cluster = self._records, self._cluster
+        known = cluster.rings.identity.cluster_id if cluster else records.own_id
+        records.own_id = known or await installation_id(self._base, cluster)
+        return await asyncio.to_thread(
+            records.accepted, now_ns=self._base.clock.now_ns()
+        )
+
+
+async def installation_id(base: Base, cluster: "Cluster | None") -> str:
+    if cluster is not None:
+        return await cluster.rings.identity.stored_cluster_id()
+    common, new_id = base.config.common, new_ulid(base.clock.now_ns())
+    return await asyncio.to_thread(id_in_directory, Path(common.path_prefix), new_id)
+
+
 def deletion_of(base: Base, cluster: "Cluster | None") -> Deletion:
     own, overrides, clock = base.config.compactor, base.overrides, base.clock
     if not own.retention_enabled:
         return Deletion()
     stored = DeleteStore(base.store.store)
-    tombstones = ActiveTombstones(stored, overrides, clock)
+    accepted: AcceptedRetentions = RecordedRetentions(base, cluster)
+    if base.main is not None:
+        accepted = base.main.proxy(AcceptedRetentions)
+    tombstones = ActiveTombstones(stored, overrides, clock, accepted)
 
     def changed(tenant: str | None = None) -> None:
         tombstones.changed(tenant)

@@ -43,7 +43,6 @@ from loki_py.querier.memory import QueryMemory
 from loki_py.querier.sources.pack_readers import PackCaches
 from loki_py.querier.tail.service import TailSlots
 from loki_py.storage.abc import ObjectStore
-from loki_py.storage.identity import MountedStore
 
 if TYPE_CHECKING:
     from loki_py.app.member.cluster import Cluster
@@ -161,8 +160,6 @@ def _alone(base: Base, ingester: Ingester) -> Service:
     def check_disk() -> tuple[str, ...]:
         new_id = new_ulid(base.clock.now_ns())
         warnings = volumes.open(new_id)
-        if isinstance(store, MountedStore):
-            store.mark = volumes.store_mark()
         id_in_directory(Path(base.config.common.path_prefix), new_id)  # for backups
         history = HistoryFiles(disk_folders_of(base.config))
         warnings += history.note_running_alone()

@@ -38,7 +38,6 @@ class ReadPath:
     def __init__(self, base: Base, ingesters: Ingesters, deletion: Deletion) -> None:
         own, limits_of = base.config.querier, base.overrides.limits_of
         self._clock = base.clock
-        self._warnings = base.ignored_tenants.warnings
         self.limits: Overrides = base.overrides
         if own.takes_several_tenants:
             self.limits = FederatedOverrides(base.overrides)
@@ -88,7 +87,6 @@ class ReadPath:
             memory=self._memory,
             shards=shards,
             metrics=self._metrics,
-            warnings=self._warnings,
             forward=forward,
         )
 

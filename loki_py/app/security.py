@@ -8,7 +8,6 @@ from urllib.parse import urlsplit
 
 from loki_py.api.auth.audit import AuditLog
 from loki_py.api.auth.sites import Sites
-from loki_py.api.auth.tenants import Tenancy
 from loki_py.api.context import ApiContext
 from loki_py.api.http.errors import Headers
 from loki_py.app.base import Base
@@ -24,6 +23,7 @@ from loki_py.config.key_paths import find
 from loki_py.config.schema import Config
 from loki_py.config.security_schema import ANY_TENANT
 from loki_py.model.problems import listed
+from loki_py.model.tenancy import Mode
 
 _PAGES = (
     "default-src 'none'; style-src 'self' 'unsafe-inline'; script-src 'self';"
@@ -83,13 +83,7 @@ def security_of(base: Base, is_running: Callable[[], bool]) -> Security:
     """Raises: ConfigInvalid if a certificate or a selector cannot be used."""
     config, clock, registry = base.config, base.clock, base.registry
     settings, tls = config.security, config.server.http_tls_config
-    tenancy = Tenancy(
-        config.has_tenancy,
-        config.no_auth_tenant,
-        accepts_several=config.querier.takes_several_tenants,
-        is_optional=config.tenants_enabled and not config.auth_enabled,
-        on_ignored=base.ignored_tenants.note,
-    )
+    tenancy = base.tenancy
     for key, why in security_warnings(config):
         _log.warning(why, setting=key)
     status = ReloadStatus(registry)
@@ -158,7 +152,7 @@ def security_warnings(config: Config) -> Iterator[tuple[str, str]]:
             # Of the others, an empty address is that of HTTP, or no listener.
             if (address or key == keys[0]) and _is_remotely_reachable(address):
                 yield key, "anyone who can reach this address has full access"
-    if config.security.enabled and not config.has_tenancy:
+    if config.security.enabled and config.tenancy_mode is Mode.OFF:
         yield from _unusable_tokens(config)
     for key, tls in (
         ("server.http_tls_config", server.http_tls_config),
@@ -172,7 +166,8 @@ def security_warnings(config: Config) -> Iterator[tuple[str, str]]:
     if syslog.is_on and takes_anyone and _is_remotely_reachable(config.syslog_address):
         yield "syslog.listen_address", "anyone who can reach this address can send logs"
     is_open = _is_remotely_reachable(server.grpc_listen_address)
-    if config.is_clustered and is_open and not server.grpc_tls_config.is_mutual:
+    is_guarded = config.security.enabled or server.grpc_tls_config.is_mutual
+    if config.is_clustered and is_open and not is_guarded:
         yield (
             "server.grpc_listen_address",
             "anyone who can reach this address can act as a cluster member",

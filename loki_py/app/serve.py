@@ -27,6 +27,7 @@ from loki_py.api.server.http_server import (
     watch_client_cas,
 )
 from loki_py.app.machine import check_address_space, raise_files_max
+from loki_py.app.member.replication import OtherFactor
 from loki_py.app.memory import give_back_free_memory, start_collecting
 from loki_py.app.stop_deadline import StopDeadline
 from loki_py.app.wiring import Wired, wire
@@ -73,6 +74,15 @@ def serve(config: Config, log_level: LogLevel) -> int:
     check_address_space()
     keep_private(config)
     CACHES.scale = config.server.cache_scale
+    try:
+        return _serve_with(config, log_level)
+    except OtherFactor as other:
+        _log.info("starting again", reason=str(other))
+        config = other.config
+    return _serve_with(config, log_level)
+
+
+def _serve_with(config: Config, log_level: LogLevel) -> int:
     wired = wire(config, log_level)
     start_collecting()
     deadline = _deadline_of(wired)
@@ -108,8 +118,12 @@ def _deadline_of(wired: Wired) -> StopDeadline:
     return StopDeadline(is_flushing, lambda: stopping() or "threads")
 
 
+def _nothing() -> None:
+    pass
+
+
 async def _serve(
-    config: Config, wired: Wired, on_stop: Callable[[], None] = lambda: None
+    config: Config, wired: Wired, on_stop: Callable[[], None] = _nothing
 ) -> int:
     """Serve; `on_stop` is called between the last request and the services' stop."""
     settings = config.server
@@ -167,6 +181,9 @@ async def _serve_on(
         try:
             page = {"page": _web_ui_url(config)} if wired.has_web_ui else {}
             status = await _run(wired, http, page)
+        except OtherFactor:
+            on_stop = _nothing  # the process goes on, so its stop has no deadline
+            raise
         finally:
             server.should_exit = True
             await http

@@ -1,7 +1,7 @@
 """Construct the status of a process, its exchange with others, and its metric."""
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from importlib.metadata import version as version_of
 
 from prometheus_client import Gauge
@@ -42,6 +42,7 @@ def own_entry_of(base: Base) -> InstanceDesc:
 def status_component(
     base: Base,
     ingesters: Ingesters,
+    tenancy_problem: Callable[[], str],
     compactor: Compactor | None,
     rules: RuleStore | None,
     reason_not_ready: ReadinessCheck,
@@ -59,6 +60,7 @@ def status_component(
         reason_not_ready,
         reload_errors,
         of_cluster,
+        tenancy_problem,
     )
     base.registry.register(_problems_metric_of(own))
     calls = StatusCalls(own, base.clock)

@@ -18,6 +18,7 @@ from loki_py.base.runtime.logs import logger_of
 from loki_py.config.schema import Config
 from loki_py.config.storage_schema import LASTING_CLASSES, StorageConfig
 from loki_py.datadir.former_store import choose_store, mark_if_new
+from loki_py.datadir.store_record import remedy_of
 from loki_py.errors import ConfigInvalid, Unavailable
 from loki_py.holders.history_files import HistoryFiles
 from loki_py.storage.abc import Bucket, ObjectStore
@@ -31,7 +32,7 @@ from loki_py.storage.cache.abc import (
 from loki_py.storage.cache.store import CachingStore
 from loki_py.storage.deferred import DeferredStore
 from loki_py.storage.filesystem import FilesystemStore
-from loki_py.storage.identity import CheckedStore, MountedStore
+from loki_py.storage.identity import CLUSTER, CheckedStore, Owner
 from loki_py.storage.watched import WatchedStore
 
 log = logger_of("store")
@@ -74,7 +75,6 @@ class WiredStore:
         """Return `uses_former`; raise Unavailable if a listing would be refused."""
         if isinstance(self.store, CheckedStore):
             self.store.check_directory()
-        if isinstance(self.store, CheckedStore | MountedStore):
             self.store.chosen()
         return self.uses_former()
 
@@ -101,14 +101,14 @@ def store_of(
     environment: Environment,
     registry: CollectorRegistry,
     *,
-    member_id: str = "",
+    server_id: str = "",
     check_in_main: Callable[[], bool] | None = None,
     is_for_lasting: bool = False,
 ) -> WiredStore:
     """Return the store of `common.storage`, not opened yet.
 
     Args:
-        member_id: the instance id of a cluster's member, whose store must be checked.
+        server_id: the instance id of a server, whose store must be checked.
         check_in_main: for a worker, calls `WiredStore.check` of the main process.
         is_for_lasting: whether a storage class of `LASTING_CLASSES` applies.
     """
@@ -116,16 +116,9 @@ def store_of(
     wired = _uncached(
         config, environment, registry, check_in_main, is_for_lasting=is_for_lasting
     )
-    if member_id:
-        place = f"{member_id} uses {config.place_of(storage)}"
-        history = HistoryFiles(disk_folders_of(config))
-        checked = CheckedStore(
-            wired.store, place, str(history), is_directory=not storage.remote
-        )
+    if server_id:
+        checked = _checked(wired.store, config, server_id)
         wired = replace(wired, store=checked, reads=checked)
-    elif not storage.remote:
-        mounted = MountedStore(wired.store)
-        wired = replace(wired, store=mounted, reads=mounted)
     is_shared = caches.memcached.is_enabled or bool(caches.redis.addresses)
     if not (is_shared or caches.embedded.enabled):
         return wired
@@ -149,6 +142,18 @@ def store_of(
     chosen = TieredCache(near, far) if caches.embedded.enabled else far
     reads = CachingStore(wired.store, chosen, metrics)
     return replace(wired, reads=reads, closing=(far.close, *wired.closing), shared=far)
+
+
+def _checked(store: ObjectStore, config: Config, server_id: str) -> CheckedStore:
+    storage = config.common.storage
+    alone = Owner("this data directory", remedy_of(config))
+    return CheckedStore(
+        store,
+        f"{server_id} uses {config.place_of(storage)}",
+        str(HistoryFiles(disk_folders_of(config))),
+        is_directory=not storage.remote,
+        owner=CLUSTER if config.is_clustered else alone,
+    )
 
 
 def _shared_cache_of(

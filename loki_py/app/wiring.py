@@ -43,19 +43,20 @@ from loki_py.app.listeners import listeners_of
 from loki_py.app.member.membership import Shutdown
 from loki_py.app.member.ring_metrics import register_ring_metrics
 from loki_py.app.member.settings import clustered
+from loki_py.app.own_store import OwnStore
 from loki_py.app.querier import ReadPath, querier_component
 from loki_py.app.ruler import ruler_component
 from loki_py.app.security import security_of, sites_of
 from loki_py.app.status import own_entry_of, status_component
 from loki_py.app.stores import WiredStore, store_of
 from loki_py.app.targets import roles_of
+from loki_py.app.tenancy import StoreTenancy, tenancy_for
 from loki_py.backup.command import adopt_backup
 from loki_py.base.runtime.lifecycle import Hooks, Lifecycle, ReadinessCheck, Service
 from loki_py.base.runtime.logs import LogLevel, logger_of
 from loki_py.base.runtime.loop_lag import LoopLag
 from loki_py.base.runtime.metrics import log_events_of, new_registry
 from loki_py.base.runtime.supervisor import Supervisor
-from loki_py.cluster.proofs.ignored_tenants import IgnoredTenants
 from loki_py.config.certificates import ServerCertificates
 from loki_py.config.schema import Config
 from loki_py.datadir.installation import instance_id_of
@@ -164,20 +165,28 @@ def wire(
     querier = _backend_of(components.querier)
     pushes = _backend_of(components.distributor)
     compacting, ruler = _backend_of(components.compactor), _backend_of(components.ruler)
+    tenancy = _tenancy_of(base, ingesters)
     status = status_component(
         base,
         ingesters,
+        tenancy.problem,
         compacting.compactor if compacting else None,
         ruler.rules.groups if ruler else None,
         lambda: lifecycle.short_reason(),  # noqa: PLW0108  # it is constructed below
         security.errors,
     )
+    if ingesters.cluster is not None:
+        tenancy.remote_tenants = status.backend.tenants
     services = {**security.services, **_shared_services(base, ingesters)}
     running = {**components.by_name(), "status": status}
     serving = _serving_of(base, ingesters, running.values(), pushes)
-    checks: list[ReadinessCheck] = []
+    checks: list[ReadinessCheck] = [tenancy.reason_not_ready]
     for name, each in running.items():
-        services |= {**each.services, **serving.get(name, {})}
+        # Tenancy is decided after the ingester has read its disk, before it serves.
+        before, after = each.services, serving.get(name, {})
+        if name != "ingester":
+            before, after = {}, {**before, **after}
+        services |= {**before, "tenancy": tenancy, **after}
         checks += each.checks
     for name, listening in listeners_of(base, api, certificates, querier, pushes):
         services[name] = listening.service
@@ -212,6 +221,21 @@ def wire(
         loop_lag=base.loop_lag,
         workers=base.workers,
     )
+
+
+def _tenancy_of(base: Base, ingesters: Ingesters) -> StoreTenancy:
+    own, cluster = ingesters.own, ingesters.cluster
+    base.tenancy.keeper = tenancy = StoreTenancy(
+        base.config,
+        base.tenancy,
+        base.store.store,
+        base.clock,
+        has_ingester=own is not None,
+        local_tenants=own.tenants if own else tuple,
+        has_earlier_members=cluster.has_earlier_ingesters if cluster else lambda: False,
+        is_away=lambda: base.store.is_unresponsive,
+    )
+    return tenancy
 
 
 def _serving_of(
@@ -253,7 +277,7 @@ def _lifecycle_of(
         services={"supervisor": Supervisor(base.registry, fail), **services},
         checks=[*checks, *(cluster.checks() if cluster else ())],
         terminate=base.environment.terminate,
-        first_check=cluster.proofs.store.reason_not_ready if cluster else lambda: None,
+        first_check=cluster.first_check if cluster else lambda: None,
     )
     return lifecycle
 
@@ -266,8 +290,7 @@ def _base_of(
         config = clustered(config, instance_id)
     config = with_workers_resolved(config, environment.memory_bytes())
     overrides = overrides_of(config, registry)
-    member_id = instance_id if config.is_clustered else ""
-    store = store_of(config, environment, registry, member_id=member_id)
+    store = store_of(config, environment, registry, server_id=instance_id)
     is_logged = config.operational_config.limited_log_push_errors
     refusals = RefusalLog(
         environment.clock, lambda name: overrides.logs_push_errors.get(name, is_logged)
@@ -281,7 +304,7 @@ def _base_of(
         overrides=overrides,
         store=store,
         refusals=refusals,
-        ignored_tenants=IgnoredTenants(config.no_auth_tenant),
+        tenancy=tenancy_for(config),
         loop_lag=LoopLag(registry),
     )
     if not config.server.workers:
@@ -308,7 +331,7 @@ def _components_of(
     if "distributor" in roles:
         distributor = distributor_component(base, ingesters, deletion, api)
     if "compactor" in roles:
-        compactor = compactor_component(base, ingesters, reads)
+        compactor = compactor_component(base, ingesters, reads, deletion)
     if reads and "ruler" in roles:
         ruler = ruler_component(base, cluster, reads)
     if "feeder" in roles and base.config.feeder.sources:
@@ -398,6 +421,8 @@ def _shared_services(base: Base, ingesters: Ingesters) -> dict[str, Service]:
     services["store"] = base.store
     if ingesters.cluster is not None:
         services |= ingesters.cluster.services()
+    else:
+        services["store-mark"] = OwnStore(base.config, base.store, base.clock)
     return services
 
 

@@ -14,7 +14,7 @@ from loki_py.base.system.folders import sync_folder
 from loki_py.config.schema import Config
 from loki_py.datadir import former_store, installation, volumes
 from loki_py.datadir.lock import LOCK_NAME, DataLock
-from loki_py.datadir.volumes import OBJECTS
+from loki_py.datadir.store_record import OBJECTS, RECORDS
 from loki_py.errors import ConfigInvalid, CorruptData, UnknownVersion
 from loki_py.holders import disk_id
 from loki_py.storage.documents import decode_versioned
@@ -25,7 +25,7 @@ MARK = "is-backup"
 UNFINISHED = "is-unfinished-backup"
 """An empty file that stands for the mark until the first backup is complete."""
 
-NAMES = frozenset({installation.NAME, former_store.MARK, volumes.RECORDS}).union(
+NAMES = frozenset({installation.NAME, former_store.MARK, RECORDS}).union(
     {"ruler-wal", "patterns", "wal", "blocks", OBJECTS}
 )
 """What `sources_of` may return, with any configuration."""
@@ -103,7 +103,7 @@ def sources_of(config: Config) -> dict[str, Path]:
     return {
         installation.NAME: data / installation.NAME,
         former_store.MARK: data / former_store.MARK,
-        **({} if config.is_clustered else {volumes.RECORDS: data / volumes.RECORDS}),
+        **({} if config.is_clustered else {RECORDS: data / RECORDS}),
         "ruler-wal": Path(config.ruler_wal_directory),
         "patterns": Path(config.pattern_directory),
         **volumes.folders_of(config),
@@ -131,7 +131,7 @@ def _check_sources(config: Config) -> None:
         if record.moved_from:
             raise ConfigInvalid(
                 f"the store has its {record.name} in {record.moved_from}, not in "
-                f"{record.mark.parent}; {advice}"
+                f"{record.folder}; {advice}"
             )
     for folder in volumes.folders_of(config).values():
         if not folder.is_dir():

@@ -3,6 +3,7 @@
 A file is lost if it is damaged, or if it is gone although the store did not remove it.
 """
 
+import re
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -18,12 +19,16 @@ from loki_py.backup.checks import (
 from loki_py.backup.staging import STAGED, Staging
 from loki_py.compaction.catalog import Catalog, FileSummary, pack_keys_of
 from loki_py.datadir import volumes
+from loki_py.datadir.store_record import OBJECTS, RECORDS
 from loki_py.errors import CorruptData, UnknownVersion
 from loki_py.index.files import PackRef, decode_index_file
 from loki_py.ingester.blocks.store import BLOCKS_SUFFIX, DAMAGED_SUFFIX
 from loki_py.ingester.blocks.unflushed import unflushed_parts
 from loki_py.ingester.wal.replay import QUARANTINE_FOLDER
+from loki_py.storage.identity import FOLDER
 from loki_py.storage.journal import Lasting, lasting_of
+
+_STORE_MARK = re.compile(rf"/({FOLDER}/\w{{26}})/\w{{26}}$")
 
 _EDITED_KINDS = frozenset({"rules", "views", "patterns"})
 """The store removes these objects without a trace in the index."""
@@ -95,7 +100,7 @@ class Comparison:
             for (root, _), catalog in self.stored.items()
             for key in pack_keys_of(catalog.live())
         }
-        marks = _recorded_marks([*self.former, *has]) - has.keys()
+        marks = _recorded_marks([*self.former, *has]) - _marks_among(has)
         found = {
             mark: f"{mark} is missing: its folder is empty, unmounted or another's"
             for mark in sorted(marks)
@@ -110,8 +115,9 @@ class Comparison:
     def foreign_folders(self) -> set[str]:
         """Return the folders that lack their mark, unless the store has used them."""
         has = self.staging.sizes.keys()
-        missing = _recorded_marks([*self.former, *has]) - has
-        used = {mark.partition("/")[0] for mark in _recorded_marks(has) & has}
+        marks = _marks_among(has)
+        missing = _recorded_marks([*self.former, *has]) - marks
+        used = {mark.partition("/")[0] for mark in _recorded_marks(has) & marks}
         return {mark.partition("/")[0] for mark in missing} - used
 
     def unflushed_block_files(self) -> set[str]:
@@ -190,8 +196,15 @@ class Comparison:
 def _recorded_marks(places: Iterable[str]) -> set[str]:
     """Return the places of the marks that the records among `places` name."""
     parts = (place.partition("/") for place in places)
-    names = (name for folder, _, name in parts if folder == volumes.RECORDS)
+    names = (name for folder, _, name in parts if folder == RECORDS)
     return {"/".join(mark) for mark in map(volumes.mark_of, names) if mark}
+
+
+def _marks_among(places: Collection[str]) -> set[str]:
+    """Return the marks of volumes, and the folders of store marks without a prefix."""
+    of_stores = filter(None, map(_STORE_MARK.search, places))
+    of_volumes = (place for place in places if "/volume-" in place)
+    return {*of_volumes, *(f"{OBJECTS}/{each[1]}" for each in of_stores)}
 
 
 def _is_quarantined(place: str) -> bool:

@@ -17,7 +17,7 @@ from loki_py.backup.checks import begins_with, is_block_file, is_segment
 from loki_py.backup.losses import Comparison
 from loki_py.backup.staging import Copied, Staging, files_in, parts_of_store
 from loki_py.compaction.catalog import FileSummary, pack_keys_of
-from loki_py.datadir.volumes import OBJECTS
+from loki_py.datadir.store_record import OBJECTS
 from loki_py.model.object_keys import FEEDER_FOLDER
 from loki_py.storage import journal
 from loki_py.storage.journal import lasting_of

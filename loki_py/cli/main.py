@@ -54,8 +54,8 @@ Tenants = Annotated[
     bool,
     typer.Option(
         "--tenants",
-        help="Separate tenants by X-Scope-OrgID. A request without that header "
-        "belongs to no_auth_tenant.",
+        help="Separate tenants by X-Scope-OrgID, as a new store does anyway. A request "
+        "without that header belongs to no_auth_tenant.",
     ),
 ]
 Assignments = Annotated[
@@ -182,6 +182,22 @@ def token(
     )
 
 
+def rollout(
+    quorums: Annotated[
+        list[str],
+        typer.Argument(help="For each quorum, its StatefulSets, joined by commas."),
+    ],
+) -> None:
+    """Replace outdated pods one by one, without losing a quorum; for the chart."""
+    from loki_py.app.kubernetes.rollout import roll_out_forever  # noqa: PLC0415  # quick start
+    from loki_py.base.runtime.logs import configure_logs  # noqa: PLC0415
+    from loki_py.config.schema import StatefulSetConfig  # noqa: PLC0415
+
+    configure_logs("info", log_format="logfmt")
+    credentials = Path(StatefulSetConfig().credentials_directory)
+    roll_out_forever([each.split(",") for each in quorums], credentials)
+
+
 def version() -> None:
     """Print the version."""
     from importlib.metadata import version as version_of  # noqa: PLC0415
@@ -192,6 +208,7 @@ def version() -> None:
 COMMANDS: Mapping[str, Callable[..., None]] = {
     "serve": serve,
     "health": health,
+    "rollout": rollout,
     "token": token,
     "version": version,
 }

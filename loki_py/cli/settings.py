@@ -21,14 +21,6 @@ from loki_py.errors import ConfigInvalid
 Notes: TypeAlias = Sequence[tuple[str, str]]
 """Loki's keys that behave differently here, each with a note on the difference."""
 
-LOKIS_DEFAULTS: Mapping[str, str] = {
-    "auth_enabled": "true",
-    "compactor.retention_enabled": "false",
-    "server.http_listen_address": "",
-    "server.grpc_listen_address": "",
-}
-"""Loki's defaults for access and retention; used when started with Loki's flags."""
-
 LINES_LISTED_MAX = 10
 
 ESCAPES_KEY = "config.expand-env"
@@ -54,7 +46,7 @@ def read_config(
             or None means that the option was not given.
         switches: `key=value` pairs whose values are plain strings.
         assignments: `key=value` pairs whose values are YAML.
-        like_loki: use `LOKIS_DEFAULTS` for keys that are not set.
+        like_loki: whether the command line is Loki's, without `serve`.
 
     Raises: ConfigInvalid.
     """
@@ -77,7 +69,7 @@ def read_config(
             assignments=assignments,
             environment=os.environ if expand_env else None,
             has_escapes=has_escapes,
-            defaults=LOKIS_DEFAULTS if like_loki else {},
+            like_loki=like_loki,
             note=note,
         )
         if expand_env and config.limits.retention_stream:
@@ -93,9 +85,6 @@ def _surprises(config: Config, file: Path | None) -> Iterator[tuple[str, str]]:
     """Yield notes on defaults that an operator of Loki would not expect."""
     if config.is_lokis and file is None:
         yield "config.file", "there is none, so only flags and defaults apply"
-    is_default = "replication_factor" not in config.common.model_fields_set
-    if config.is_lokis and is_default and config.common.ring.kvstore.store == "etcd":
-        yield "common.replication_factor", "it is 1 unless it is set; in Loki, 3"
 
 
 def _in_either_reading(

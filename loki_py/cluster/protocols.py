@@ -4,6 +4,7 @@ Ingesters store entries and serve queries and tails. Through these protocols, th
 distributor and the querier call one ingester, or an object that represents all of them.
 """
 
+import hmac
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Generic, NamedTuple, Protocol, TypeAlias, TypeVar
@@ -323,3 +324,8 @@ class LocalCopies(Protocol):
 
 class ServedIngester(IngesterClient, EntryFeed, LocalCopies, Protocol):
     """The full interface that one ingester serves to other components."""
+
+
+def member_proof_of(key: bytes, callee_identity: str) -> str:
+    """Return what shows one callee that the caller can read the cluster's store."""
+    return hmac.digest(key, f"call {callee_identity}".encode(), "sha256").hex()

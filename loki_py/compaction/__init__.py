@@ -7,7 +7,7 @@ merge is undone.
 Reading order:
 
 - Pure modules: `catalog`, `windows`, `schedule`, `size_limits`, `retention_rules`,
-  `plan`, `merge`.
+  `shortenings`, `plan`, `merge`.
 - `process` starts a child process, which runs `external_sort`, `output`, `rewrite`,
   `workspace`, `merging`, `conflicts` and `index_jobs`.
 - In the server: `installations`, `holds`, `disk_share`, `policy`, `cleaning`,

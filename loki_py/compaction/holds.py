@@ -36,15 +36,13 @@ RECORD_NS = HOUR_NS
 """How often the current time is written to the object store."""
 
 NEAR_NS = 2 * HOUR_NS
-"""The clock is trusted if it is within this much of the expected time, or of the newest
-entry's timestamp."""
+"""The clock is trusted if it is within this much of the expected time."""
 
 FAR_NS = 100 * DAY_NS
-"""The largest clock difference that downtime can explain. An operator must confirm a
-larger difference."""
+"""A larger clock difference suspends all deletion. A smaller one only delays expiry."""
 
 PROBATION_NS = DAY_NS
-"""How long the process must run before it accepts a clock difference up to FAR_NS."""
+"""After this long, a difference up to FAR_NS is accepted if that expires nothing."""
 
 _KEY = re.compile(rf"{PREFIX}{ULID_PATTERN}\.json")
 _CONFIRM = f"if that is right, run {CONFIRM_COMMAND}"
@@ -98,7 +96,9 @@ class Holds:
         Raises: Unavailable.
         """
         now_ns = self.retention_now_ns() if self._record else self.clock.now_ns()
-        self.installations.update(now_ns=now_ns, write=write)
+        self.installations.update(
+            now_ns=now_ns, wall_ns=self.clock.now_ns(), write=write
+        )
 
     def _update_record(self, *, write: bool) -> None:
         if self._record is None or self.reason() or not self._is_near():
@@ -109,7 +109,8 @@ class Holds:
         monotonic_ns = self.clock.monotonic_ns()
         if self._doubted_ns is None:
             self._doubted_ns = monotonic_ns
-        if self._is_near() or monotonic_ns - self._doubted_ns >= PROBATION_NS:
+        has_waited = monotonic_ns - self._doubted_ns >= PROBATION_NS
+        if self._is_near() or (has_waited and not self._would_expire()):
             self._trust(self.clock.now_ns())
         record = StoreRecord(self._expected_ns(), self.has_overrides())
         is_old = abs(record.now_ns - self._record.now_ns) >= RECORD_NS
@@ -119,12 +120,6 @@ class Holds:
     def needs_all_listings(self) -> bool:
         """Return whether `update` would list every tenant because no record exists."""
         return not self._keys() and bool(tenants_in(self.store))
-
-    def saw_entry(self, timestamp_ns: int) -> None:
-        """Trust the clock after downtime if an entry's timestamp agrees with it."""
-        is_fresh = abs(self.clock.now_ns() - timestamp_ns) <= NEAR_NS
-        if is_fresh and NEAR_NS < self._gap_ns() <= FAR_NS:
-            self._trust(self.clock.now_ns())
 
     def confirm(self) -> None:
         """Accept the current clock and retention settings.
@@ -150,16 +145,14 @@ class Holds:
         return ""
 
     def notice(self) -> str:
-        """Return why deletion is suspended, or why retention ignores the wall clock.
+        """Return why deletion is suspended, or else why expiry waits; or ""."""
+        return self.reason() or self.waiting_expiry()
 
-        Returns "" if neither is the case.
-        """
-        if self._record is None or self.reason() or self._gap_ns() <= NEAR_NS:
-            return self.reason()
-        return (
-            f"{self._times()}; retention follows the latter until new entries are "
-            f"flushed or a day has passed; {_CONFIRM}"
-        )
+    def waiting_expiry(self) -> str:
+        """Return why retention ignores the wall clock while deletion goes on, or ""."""
+        if self._record is None or self.reason() or not self._would_expire():
+            return ""
+        return f"{self._times()}, and expiry follows the latter; {_CONFIRM}"
 
     def retention_now_ns(self) -> int:
         """Return the time to use as "now" when removing expired entries."""
@@ -181,6 +174,13 @@ class Holds:
 
     def _gap_ns(self) -> int:
         return self.clock.now_ns() - self._expected_ns()
+
+    def _would_expire(self) -> bool:
+        """Whether the clock has jumped ahead, which looks the same as downtime.
+
+        New entries prove nothing, because their senders may share the clock.
+        """
+        return self._gap_ns() > NEAR_NS and self.installations.rules().has_periods
 
     def _is_near(self) -> bool:
         return abs(self._gap_ns()) <= NEAR_NS

@@ -4,10 +4,11 @@ Each installation records its rules in the object store (docs/formats/compactor.
 
     @compactor/installations/<ulid>-<installation id>.json
 
-Blocking; `update` and `confirm` are used by one thread at a time.
+Blocking.
 """
 
 import re
+import threading
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -25,8 +26,15 @@ from loki_py.compaction.retention_rules import (
     InstallationRules,
     RetentionRules,
 )
+from loki_py.compaction.shortenings import (
+    SHORTENINGS_MAX,
+    Shortening,
+    shortenings_of,
+    subject_of,
+)
 from loki_py.config.units import print_time
 from loki_py.errors import ObjectNotFound, Unavailable
+from loki_py.model.tombstones import Retention
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.inventory import tenants_in
 from loki_py.storage.removal import Reason, remove_object
@@ -58,11 +66,12 @@ class InstallationRecord(msgspec.Struct, frozen=True):
 
     Attributes:
         instance: names the writing process and its installation, for messages.
-        rules: the rules in force; for a tenant whose override has disappeared, the
-            previous rules.
+        rules: the rules in force; the previous ones where a change waits for an
+            operator.
         dismissed: the keys of other records that an operator has overruled.
         misread: the rules as a release up to 0.3.0 read them, while our reading of the
             same files may be shorter, and otherwise None. Those releases leave it out.
+        shortened: the recent changes that have not waited.
     """
 
     instance: str
@@ -71,6 +80,7 @@ class InstallationRecord(msgspec.Struct, frozen=True):
     dismissed: tuple[str, ...] = ()
     version: int = VERSION
     misread: InstallationRules | msgspec.UnsetType | None = msgspec.UNSET
+    shortened: tuple[Shortening, ...] = ()
 
 
 class _StoredRecords(NamedTuple):
@@ -94,14 +104,17 @@ class Installations:
     Attributes:
         rules: returns this installation's current rules.
         own_id: this installation's ULID; set before the first `update`.
+        delay_ns: how long hidden objects are kept.
     """
 
     store: ObjectStore
     rules: ActiveRetentionRules
     instance: str
     own_id: str = ""
+    delay_ns: int = 0
     _own: InstallationRecord | None = None
-    _before: InstallationRules = field(default_factory=InstallationRules)
+    _before: InstallationRules | None = None  # None until the records have been read
+    _lock: threading.Lock = field(default_factory=threading.Lock)
     _misread: InstallationRules | None = None
     _others: Sequence[InstallationRecord] = ()  # no two have the same rules
     _cache: dict[str, InstallationRecord | None] = field(default_factory=dict)
@@ -120,7 +133,7 @@ class Installations:
                     "common.storage.prefix, or if the other no longer exists, run "
                     f"{CONFIRM_COMMAND}"
                 )
-        if lost := rules.lost_overrides(self._before, tenant):
+        if self._before and (lost := rules.lost_overrides(self._before, tenant)):
             return (
                 f"the overrides no longer set {' and '.join(lost)} for '{tenant}', "
                 "and its retention is now shorter; if that is right, run "
@@ -132,42 +145,71 @@ class Installations:
                 f"this release may read a shorter retention for '{tenant}' than the "
                 f"last; if that is right, run {CONFIRM_COMMAND}"
             )
-        return ""
+        return self._waiting_change(tenant)
+
+    def waiting_changes(self) -> list[str]:
+        """Return the reasons for holds that a fall to less than a day has begun."""
+        return list(
+            filter(None, map(self._waiting_change, ("", *self.rules().tenants)))
+        )
+
+    def shortenings(self, *, now_ns: int) -> list[str]:
+        """Describe the changes that hide more than before, and can still be undone."""
+        if (own := self._own) is None:
+            return []
+        found = (
+            each for each in own.shortened if each.applies(own.rules, now_ns=now_ns)
+        )
+        return [each.message(own.rules, now_ns=now_ns) for each in found]
+
+    def accepted(self, *, now_ns: int) -> dict[str, Retention] | None:
+        """See `AcceptedRetentions.read`."""
+        with self._lock:
+            found = self._listed(now_ns)
+        if (record := found.own or found.newest) is None:
+            return None
+        rules = record.rules.in_force
+        return {name: rules.of_tenant(name).retention for name in ("", *rules.tenants)}
 
     @property
     def may_hold(self) -> bool:
         """Whether `reason` may suspend deletion for some tenant."""
         return bool(self._others or self._misread or self._held(self.rules()))
 
-    def update(self, *, now_ns: int, write: bool = True) -> None:
+    def update(self, *, now_ns: int, wall_ns: int, write: bool = True) -> None:
         """Read the records, and renew our own.
 
         Args:
             now_ns: the current time, from a source that can be trusted.
+            wall_ns: the time that people see.
 
         Raises: Unavailable.
         """
-        rules = self.rules()
-        if rules.is_empty and self._is_recorded(rules, now_ns):
-            return  # our rules remove nothing, so other records do not matter
-        found = self._listed(now_ns)
-        self._own = found.own or self._own
-        # With a new disk we have a new id, and the newest record was probably ours.
-        before = self._own or found.newest
-        self._before = before.rules if before else InstallationRules()
-        self._misread = self._misread_of(before)
-        overruled = before.dismissed if before else ()
-        self._others = _distinct(
-            each for key, each in found.others.items() if key not in overruled
-        )
-        tenants = {**rules.tenants, **self._held(rules)}
-        rules = msgspec.structs.replace(rules, tenants=tenants)
-        if write and not self._is_recorded(rules, now_ns):
-            dismissed = tuple(key for key in overruled if key in found.others)
-            record = InstallationRecord(
-                self._name, now_ns, rules, dismissed, misread=self._misread
+        with self._lock:
+            rules = self.rules()
+            if rules.is_empty and self._is_recorded(rules, now_ns):
+                return  # our rules remove nothing, so other records do not matter
+            found = self._listed(now_ns)
+            self._own = found.own or self._own
+            # With a new disk we have a new id, and the newest record was probably ours.
+            before = self._own or found.newest
+            self._before = before.rules if before else self._unrecorded(rules)
+            self._misread = self._misread_of(before)
+            overruled = before.dismissed if before else ()
+            self._others = _distinct(
+                each for key, each in found.others.items() if key not in overruled
             )
-            self._write(record, found.outdated)
+            rules = self._without_waiting(rules, self._before)
+            if write and not self._is_recorded(rules, now_ns):
+                record = InstallationRecord(
+                    self._name,
+                    now_ns,
+                    rules,
+                    tuple(key for key in overruled if key in found.others),
+                    misread=self._misread,
+                    shortened=self._shortened(rules, before, wall_ns),
+                )
+                self._write(record, found.outdated)
 
     def confirm(self, *, now_ns: int) -> None:
         """Accept our rules, and ignore other installations until they write again.
@@ -177,12 +219,13 @@ class Installations:
 
         Raises: Unavailable.
         """
-        found = self._listed(now_ns)
-        record = InstallationRecord(
-            self._name, now_ns, self.rules(), (*found.others,), misread=None
-        )
-        self._write(record, found.outdated)
-        self._others, self._misread = (), None
+        with self._lock:
+            found = self._listed(now_ns)
+            record = InstallationRecord(
+                self._name, now_ns, self.rules(), (*found.others,), misread=None
+            )
+            self._write(record, found.outdated)
+            self._others, self._misread = (), None
 
     @property
     def _name(self) -> str:
@@ -190,11 +233,55 @@ class Installations:
 
     def _held(self, rules: InstallationRules) -> dict[str, RetentionRules]:
         """Return the former rules of the tenants whose overrides have vanished."""
+        before = self._before or InstallationRules()
         return {
-            tenant: before
-            for tenant, before in self._before.tenants.items()
-            if rules.lost_overrides(self._before, tenant)
+            tenant: own
+            for tenant, own in before.tenants.items()
+            if rules.lost_overrides(before, tenant)
         }
+
+    def _waiting_change(self, tenant: str) -> str:
+        rules, before = self.rules(), self._before
+        own = rules.of_tenant(tenant)
+        if before is None or (in_force := rules.until_confirmed(before, tenant)) == own:
+            return ""
+        is_own = tenant in rules.tenants or tenant in before.tenants
+        return (
+            f"{subject_of(tenant if is_own else '')} is set to {own}, less than a day "
+            f"(m means minutes), and stays {in_force} meanwhile; if that is right, run "
+            f"{CONFIRM_COMMAND}"
+        )
+
+    def _without_waiting(
+        self, rules: InstallationRules, before: InstallationRules
+    ) -> InstallationRules:
+        """Return the rules to record: the former ones where a change must wait."""
+        tenants = {name: rules.until_confirmed(before, name) for name in rules.tenants}
+        return msgspec.structs.replace(
+            rules,
+            defaults=rules.until_confirmed(before, ""),
+            tenants=tenants | self._held(rules),
+        )
+
+    def _unrecorded(self, rules: InstallationRules) -> InstallationRules:
+        """Return the former rules of a store without records; a new one has ours."""
+        return InstallationRules() if any(tenants_in(self.store)) else rules
+
+    def _shortened(
+        self, rules: InstallationRules, before: InstallationRecord | None, wall_ns: int
+    ) -> tuple[Shortening, ...]:
+        """Log the new shortenings; return them with those that still apply."""
+        if before is None:
+            return ()
+        new = shortenings_of(rules, before.rules, until_ns=wall_ns + self.delay_ns)
+        for each in new:
+            log.warning(
+                "retention shortened", reason=each.message(rules, now_ns=wall_ns)
+            )
+        older = (
+            each for each in before.shortened if each.applies(rules, now_ns=wall_ns)
+        )
+        return (*older, *new)[:SHORTENINGS_MAX]
 
     def _misread_of(
         self, before: InstallationRecord | None

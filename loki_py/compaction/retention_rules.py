@@ -6,7 +6,8 @@ from dataclasses import dataclass
 import msgspec
 
 from loki_py.config.limits import RETENTION_LIMITS, Limits, Overrides
-from loki_py.deletion.retention import retention_of
+from loki_py.config.units import print_bytes, print_duration
+from loki_py.deletion.retention import retention_of, until_confirmed
 from loki_py.model.tombstones import FOR_EVER, Retention
 
 
@@ -28,6 +29,16 @@ class RetentionRules(msgspec.Struct, frozen=True, omit_defaults=True):
             self.retention, other.retention
         )
 
+    def __str__(self) -> str:
+        own = self.retention
+        text = print_duration(own.period_ns) if own.period_ns else "unlimited"
+        if own.streams:
+            periods = dict.fromkeys(print_duration(r.period_ns) for r in own.streams)
+            text += f" ({', '.join(periods)} for some streams)"
+        return (
+            f"{text} within {print_bytes(self.bytes_max)}" if self.bytes_max else text
+        )
+
 
 class InstallationRules(msgspec.Struct, frozen=True, omit_defaults=True):
     """The rules for all tenants; by default nothing is ever removed.
@@ -46,14 +57,36 @@ class InstallationRules(msgspec.Struct, frozen=True, omit_defaults=True):
     def is_empty(self) -> bool:
         return self == InstallationRules(is_enabled=self.is_enabled)
 
+    @property
+    def in_force(self) -> "InstallationRules":
+        return self if self.is_enabled else InstallationRules()
+
+    @property
+    def has_periods(self) -> bool:
+        """Whether the time decides that some entry is removed."""
+        every = self.defaults, *self.tenants.values()
+        return self.is_enabled and any(each.retention.shortest_ns for each in every)
+
     def of_tenant(self, tenant: str) -> RetentionRules:
         return self.tenants.get(tenant, self.defaults)
 
     def is_shorter_than(self, other: "InstallationRules", tenant: str) -> bool:
         """Return whether these rules may remove a tenant's entry that `other` keeps."""
-        other = other if other.is_enabled else InstallationRules()
+        other = other.in_force
         is_shorter = self.of_tenant(tenant).is_shorter_than(other.of_tenant(tenant))
         return is_shorter or _is_lower(self.disk_share_max, other.disk_share_max)
+
+    def until_confirmed(
+        self, before: "InstallationRules", tenant: str
+    ) -> RetentionRules:
+        """Return a tenant's rules, without a fall from days to less than a day."""
+        now, then = self.of_tenant(tenant), before.in_force.of_tenant(tenant)
+        retention = until_confirmed(now.retention, then.retention)
+        return (
+            msgspec.structs.replace(now, retention=retention)
+            if self.is_enabled
+            else now
+        )
 
     def lost_overrides(self, before: "InstallationRules", tenant: str) -> list[str]:
         """Return the overrides removed since `before`, if retention is now shorter."""

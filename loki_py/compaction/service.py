@@ -4,7 +4,7 @@ All work is derived from the object store, so a crash loses nothing. If two comp
 both think they own a tenant, they waste work but lose no data. One tenant's failure is
 counted, and the other tenants are still processed.
 
-Owns three tasks, and during a round one more for each tenant that is due; the work is
+Owns four tasks, and during a round one more for each tenant that is due; the work is
 done on threads and in the merge process.
 """
 
@@ -104,6 +104,8 @@ class Compactor:
         disk: in single-process mode, the disk limit and the hot tier. The hot tier is
             shrunk before any day is dropped.
         scratch: the `Workspace.folder` of its jobs.
+        on_confirmed: notifies the processes that hide expired entries.
+        rules_changed: set it when the overrides have changed.
     """
 
     tools: CompactorContext
@@ -113,6 +115,8 @@ class Compactor:
     owns: Callable[[str], bool | None] = lambda _: True
     disk: tuple[DiskShare, HotCopies] | None = None
     scratch: Path | None = None
+    on_confirmed: Callable[[], Awaitable[None]] | None = None
+    rules_changed: asyncio.Event = field(default_factory=asyncio.Event)
     progress: CompactorProgress = field(default_factory=CompactorProgress)
     _tenants: dict[str, TenantCompactor] = field(default_factory=dict)
     _rounds_to_skip: dict[str, int] = field(default_factory=dict)
@@ -122,7 +126,12 @@ class Compactor:
     _work: asyncio.Task[Any] | None = None
 
     async def start(self) -> None:
-        for run in (self._run, self._renew, self._release_when_idle):
+        for run in (
+            self._run,
+            self._renew,
+            self._follow_rules,
+            self._release_when_idle,
+        ):
             self._tasks.append(supervise(run, "compactor", is_essential=False))
 
     async def stop(self) -> None:
@@ -143,8 +152,14 @@ class Compactor:
         holds = self.tools.policy.holds
         if holds.reason():
             return [holds.reason()]
-        reasons = filter(None, map(holds.reason_of, self._tenants))
-        return list(islice(reasons, REASONS_MAX))
+        reasons = islice(filter(None, map(holds.reason_of, self._tenants)), REASONS_MAX)
+        waiting = holds.installations.waiting_changes()
+        return list(dict.fromkeys((*reasons, *waiting)))[:REASONS_MAX]
+
+    def shortenings(self) -> list[str]:
+        """Describe the changes of retention that can still be undone."""
+        installations = self.tools.policy.holds.installations
+        return installations.shortenings(now_ns=self.tools.clock.now_ns())
 
     def set_aside(self) -> list[tuple[str, str, str]]:
         """Return tenant, day and problem of each object that cannot be read."""
@@ -202,6 +217,8 @@ class Compactor:
             lambda: asyncio.to_thread(self.tools.policy.holds.confirm)
         )
         self.metrics.held.set(0)
+        if self.on_confirmed is not None:
+            await self.on_confirmed()
 
     async def _run(self) -> None:
         await self._logged(self._run_exclusively(self._record_start))
@@ -217,6 +234,13 @@ class Compactor:
         while not 0 < self.interval_ns <= RENEWAL_NS:
             await asyncio.sleep(RENEWAL_NS / NS_PER_S)
             await self._logged(self._run_exclusively(self._update_installations))
+
+    async def _follow_rules(self) -> None:
+        """Record and report changed overrides at once, also during a long round."""
+        while await self.rules_changed.wait():
+            self.rules_changed.clear()
+            await self._logged(self._update_installations())
+            self._report_holds()
 
     async def _logged(self, work: Coroutine[Any, Any, object]) -> str:
         """Await work; log its error and return the message, or "" if it succeeds."""
@@ -264,7 +288,7 @@ class Compactor:
             await self._update_holds()
             if self.tools.policy.holds.installations.may_hold:
                 await self._find_tenants()
-            self._report_holds()
+        self._report_holds()
 
     async def _identify(self) -> None:
         installations = self.tools.policy.holds.installations
@@ -283,8 +307,8 @@ class Compactor:
         self.metrics.held.set(bool(reasons))
         for reason in reasons:
             log.warning("nothing is removed", reason=reason)
-        if not reasons and (notice := self.tools.policy.holds.notice()):
-            log.info("the store has been paused", reason=notice)
+        if notice := self.tools.policy.holds.waiting_expiry():
+            log.warning("expiry waits", reason=notice)
 
     async def _round(self, kind: Round) -> list[DayReport]:
         with self.metrics.running.track_inprogress():

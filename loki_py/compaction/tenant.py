@@ -262,8 +262,6 @@ class TenantCompactor:
         wanted = pack_keys_of(catalog.live()).union(catalog.unindexed())
         self.bad_packs = {k: v for k, v in self.bad_packs.items() if k in wanted}
         self._tried = {k: v for k, v in self._tried.items() if k in catalog.files}
-        for file in files:
-            tools.policy.holds.saw_entry(file.newest_ns)
         self._due = tools.policy.at_present(self._due)
 
     def due_merges(self, kind: Round) -> list[MergeJob]:

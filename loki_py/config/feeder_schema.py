@@ -181,6 +181,6 @@ class FeederConfig(Section):
                 )
             if only_tenant and (has_group or source.tenant not in {"", only_tenant}):
                 raise ValueError(
-                    f"feeder.sources.{number} names a tenant, which needs auth_enabled"
-                    " or tenants_enabled"
+                    f"feeder.sources.{number} names a tenant, but tenancy is off; "
+                    "start with --tenants (tenants_enabled: true)"
                 )

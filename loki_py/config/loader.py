@@ -4,7 +4,6 @@ Pure: the caller reads the file and passes the environment.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from types import MappingProxyType
 from typing import Any, Literal, TypeAlias
 
 import yaml
@@ -24,6 +23,12 @@ from loki_py.errors import ConfigInvalid
 
 KeyTree: TypeAlias = Mapping[str, "KeyTree | None"]
 
+LOKIS_DEFAULTS = {"auth_enabled": "true", "compactor.retention_enabled": "false"}
+"""For a file or a command line that was written for Loki, which needs a schema."""
+
+LOKIS_ADDRESSES = {"server.http_listen_address": "", "server.grpc_listen_address": ""}
+"""Only for Loki's command line: `serve` stays on loopback unless it is told to."""
+
 HINT_OF_REFERENCES = "${…} is replaced by the environment only with --config.expand-env"
 
 
@@ -38,7 +43,7 @@ def parse_config(
     assignments: Sequence[str] = (),
     environment: Mapping[str, str] | None = None,
     has_escapes: bool = True,
-    defaults: Mapping[str, str] = MappingProxyType({}),
+    like_loki: bool = False,
     note: Note = _silent,
 ) -> Config:
     """Return the settings from YAML text and command-line overrides.
@@ -50,7 +55,7 @@ def parse_config(
         assignments: `key.path=value` with YAML values; they override `text` and flags.
         environment: values for `${NAME}` in the text; None leaves the text as it is.
         has_escapes: see `Variables`.
-        defaults: Loki's defaults in place of ours, by key.
+        like_loki: whether the command line is Loki's.
         note: called for each Loki key that behaves differently here, with a message
             that says how.
 
@@ -65,12 +70,17 @@ def parse_config(
         loki_files.move(raw, note)
         if variables is None:
             _report_references(raw, note)
-        for key, value in defaults.items():
+        is_lokis = like_loki or "schema_config" in raw
+        defaults = LOKIS_DEFAULTS if is_lokis else {}
+        for key, value in {
+            **defaults,
+            **(LOKIS_ADDRESSES if like_loki else {}),
+        }.items():
             if find(raw, key) is None:
                 assign(raw, key, parse_scalar(value))
         for key, value in given:
             assign(raw, loki_files.our_key(key), value)
-        return _config_of(raw, note, has_lokis_flags=bool(defaults))
+        return _config_of(raw, note, is_lokis=is_lokis)
     except ValidationError as error:
         problem = "; ".join(error_messages(error))
     except (ConfigInvalid, ValueError) as error:
@@ -80,10 +90,9 @@ def parse_config(
     raise ConfigInvalid(problem)
 
 
-def _config_of(raw: dict[str, Any], note: Note, *, has_lokis_flags: bool) -> Config:
+def _config_of(raw: dict[str, Any], note: Note, *, is_lokis: bool) -> Config:
     """Adapt Loki's values and validate all. Raises: ValueError."""
     is_reread = loki_files.names_two_runtime_files(raw)
-    is_lokis = has_lokis_flags or "schema_config" in raw
     loki_files.adapt(raw, note)
     former = loki_storage.choose(raw, note)
     if problem := "; ".join(_key_errors(raw, _KEYS, note)):

@@ -153,10 +153,7 @@ def adapt(values: Values, note: Note) -> None:
     for key in _WITH_NULLS:
         if (value := take(values, key)) is not None:
             put(values, key, without_nulls(value))
-    store = find(values, _RING_STORE)
-    if store in ("consul", "memberlist", "multi"):
-        put(values, _RING_STORE, "inmemory")
-        note(_RING_STORE, f"{store}: this process is alone; clusters need etcd")
+    _adapt_ring_store(values, note)
     _adapt_etcd(values)
     _adapt_memcached(values, note)
     if is_false(take(values, _WAL)):
@@ -168,6 +165,11 @@ def adapt(values: Values, note: Note) -> None:
 _RING_STORE = "common.ring.kvstore.store"
 _WAL = "ingester.wal.enabled"
 _ETCD = "common.ring.kvstore.etcd"
+_SIGNS_OF_A_CLUSTER = (
+    "memberlist.join_members",
+    f"{_ETCD}.endpoints",
+    "common.ring.kvstore.consul.host",
+)
 _WITH_NULLS = (
     "ruler.alert_relabel_configs",
     "ruler.external_labels",
@@ -210,6 +212,23 @@ def _add_default_policies(values: Values, note: Note) -> None:
             )
         put(values, new, own)
         note(old, f"it is added to {new}")
+
+
+def _adapt_ring_store(values: Values, note: Note) -> None:
+    """Raise ValueError if processes would run alone that are meant to be a cluster."""
+    store = find(values, _RING_STORE)
+    if store in ("etcd", "inmemory"):
+        return
+    signs = [key for key in _SIGNS_OF_A_CLUSTER if value_of(find(values, key))]
+    if store in ("consul", "multi") or signs:
+        raise ValueError(
+            f"{signs[0] if signs else f'{_RING_STORE}: {store}'} is for a cluster, but "
+            "each process would run alone, without the lines of the others. For a "
+            f"cluster, set {_RING_STORE} to etcd; for one process, to inmemory"
+        )
+    if store == "memberlist":
+        put(values, _RING_STORE, "inmemory")
+        note(_RING_STORE, "memberlist has no members to join, so this process is alone")
 
 
 def _adapt_etcd(values: Values) -> None:

@@ -46,6 +46,7 @@ class FileOverrides(TaskService):
     Attributes:
         logs_push_errors: `limited_log_push_errors` of the tenants that set it.
         contents: those of the files, when they were last valid.
+        on_change: called after a reload has changed the limits.
         error: why the last reload failed; empty if it did not.
     """
 
@@ -65,6 +66,7 @@ class FileOverrides(TaskService):
         self.contents: Contents = ()
         self.tenants: Mapping[str, Limits] = {}
         self.logs_push_errors: Mapping[str, bool] = {}
+        self.on_change: Callable[[], None] = lambda: None
         self.error = ""
         new = Metrics(registry, "loki_runtime_config_")
         self._succeeded = new.gauge(
@@ -107,8 +109,11 @@ class FileOverrides(TaskService):
         while self._paths:
             await asyncio.sleep(self._period_s)
             try:
+                before = self.tenants
                 with self._counted():
                     self._apply(await in_own_thread(self._read, name="reload"))
+                if self.tenants is not before:
+                    self.on_change()
                 self.error = ""
             except Exception as error:  # noqa: BLE001  # the file may be fixed later
                 self.error = failure_text(error)

@@ -43,6 +43,7 @@ from loki_py.config.storage_schema import StorageConfig
 from loki_py.config.syslog_schema import SyslogConfig
 from loki_py.config.units import MIB
 from loki_py.errors import TenantInvalid
+from loki_py.model.tenancy import Mode
 from loki_py.model.tenants import check_tenant
 
 _ORIGIN = re.compile(r"[a-z][a-z0-9+.-]*://[^/\s]+")
@@ -161,11 +162,15 @@ class ServerConfig(Section):
     cache_scale: float = Field(1.0, ge=0.01, le=100)
 
 
+CLUSTER_REPLICAS = 3
+
+
 class CommonConfig(Section):
     """`common`: settings that several components use.
 
     Attributes:
-        replication_factor: the number of ingesters that store each stream.
+        replication_factor: the number of ingesters that store each stream. If a member
+            has none, its ring decides; see `app.member.replication`.
         instance_addr: the host at which other processes reach this one. If empty, the
             address that gRPC listens on, or else the host name's IP address.
     """
@@ -176,6 +181,13 @@ class CommonConfig(Section):
     instance_addr: str = ""
     ring: RingConfig = RingConfig.model_construct()
     storage: StorageConfig = StorageConfig.model_construct()
+
+    @model_validator(mode="after")
+    def _follow_ring(self) -> Self:
+        is_clustered = self.ring.kvstore.store != "inmemory"
+        if is_clustered and "replication_factor" not in self.model_fields_set:
+            object.__setattr__(self, "replication_factor", CLUSTER_REPLICAS)
+        return self
 
 
 GROUP_WAIT_NS_MAX = 200 * NS_PER_MS
@@ -412,12 +424,14 @@ class Config(Section):
 
     Attributes:
         is_lokis: whether the file or the command line was written for Loki; not a key.
+        tenants_enabled: with `auto` the store decides (`model.tenancy`). If it is not
+            set, a written `auth_enabled: false` makes it false, as in Loki.
     """
 
     is_lokis: bool = Field(default=False, exclude=True)
     target: str = "all"
     auth_enabled: bool = False
-    tenants_enabled: bool = False
+    tenants_enabled: bool | Literal["auto"] = "auto"
     no_auth_tenant: str = "fake"
     server: ServerConfig = ServerConfig.model_construct()
     security: SecurityConfig = SecurityConfig.model_construct()
@@ -449,24 +463,34 @@ class Config(Section):
 
     @model_validator(mode="after")
     def _check_tenants(self) -> Self:
-        if self.tenants_enabled and not self.auth_enabled:
+        given = self.model_fields_set
+        if "auth_enabled" in given and "tenants_enabled" not in given:
+            object.__setattr__(self, "tenants_enabled", self.auth_enabled and "auto")
+        is_separate = self.tenancy_mode is not Mode.OFF
+        if is_separate and not self.auth_enabled:
             try:
                 check_tenant(self.no_auth_tenant)
             except TenantInvalid as error:
                 raise ValueError(f"no_auth_tenant: {error}") from None
-        only = None if self.has_tenancy else self.no_auth_tenant
+        self.check_sources(is_separate=is_separate)
+        return self
+
+    def check_sources(self, *, is_separate: bool) -> None:
+        """Raise ValueError unless queries reach the lines of syslog and the feeder."""
+        only = None if is_separate else self.no_auth_tenant
         self.feeder.check_tenants(only, is_required=self.auth_enabled)
         self.syslog.check_tenant(only, is_required=self.auth_enabled)
-        return self
 
     def as_reread(self) -> "Config":
         """Return the settings with `Limits.is_reread` set for all tenants."""
         return self.model_copy(update={"limits": self.limits.as_reread()})
 
     @property
-    def has_tenancy(self) -> bool:
-        """Whether `X-Scope-OrgID` names the tenant; only `auth_enabled` requires it."""
-        return self.auth_enabled or self.tenants_enabled
+    def tenancy_mode(self) -> Mode | None:
+        """The mode that the settings ask for; None if they leave it to the store."""
+        if self.auth_enabled or self.tenants_enabled is True:
+            return Mode.SEPARATE
+        return None if self.tenants_enabled else Mode.OFF
 
     @property
     def syslog_address(self) -> str:

@@ -61,8 +61,8 @@ class SyslogConfig(Section):
         if only is not None:
             if self.tenant not in {"", only}:
                 raise ValueError(
-                    "syslog.tenant needs auth_enabled or tenants_enabled; without "
-                    f"them, all logs belong to {only!r}"
+                    f"syslog.tenant is set, but tenancy is off, so all logs belong to "
+                    f"{only!r}; start with --tenants (tenants_enabled: true)"
                 )
         elif self.is_on and (self.tenant or is_required):
             if not self.tenant:

@@ -59,9 +59,11 @@ def parse_duration_ns(value: object) -> int:
 
 
 def print_duration(duration_ns: int) -> str:
-    """Return the shortest text that `parse_duration_ns` reads back, `0s` for 0."""
+    """Return a text that `parse_duration_ns` reads back, `0s` for 0."""
     parts = []
     for unit in _PRINTED:
+        if unit in {"y", "w"} and duration_ns % _DURATION_NS[unit]:
+            continue  # as in Loki: 90d, not 12w6d
         count, duration_ns = divmod(duration_ns, _DURATION_NS[unit])
         if count:
             parts.append(f"{count}{unit}")

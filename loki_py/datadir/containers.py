@@ -13,7 +13,8 @@ from loki_py.base.system.mounts import mount_of
 from loki_py.config.schema import Config
 from loki_py.datadir import installation
 from loki_py.datadir.lock import LOCK_NAME
-from loki_py.datadir.volumes import OBJECTS, folders_of
+from loki_py.datadir.store_record import OBJECTS
+from loki_py.datadir.volumes import folders_of
 from loki_py.errors import ConfigInvalid
 
 _SIGNS_OF_USE = (LOCK_NAME, installation.NAME)
@@ -66,7 +67,9 @@ def _has_mounted_part(folder: Path, config: Config) -> bool:
         part = folder / name
         is_default = configured == Path(config.common.path_prefix, name)
         if is_default and mount_of(part).point == part and _can_keep_data(part):
-            is_ours = _is_empty(part) or any(part.glob("volume-*"))
+            is_ours = _is_empty(part) or any(
+                (*part.glob("volume-*"), *part.glob("@store"))
+            )
             if config.is_lokis or is_ours:
                 return True
     return False

@@ -54,8 +54,8 @@ def choose_store(
         return configured
     old, new = config.place_of(storage.former), config.place_of(storage)
     advice = (
-        f"to use {new}, stop the store and move the tenants' folders there; to stay "
-        f"with {old}, remove object_prefix, storage_prefix or the named store"
+        f"to use {new}, stop the store and move the tenants' folders and @store there; "
+        f"to stay with {old}, remove object_prefix, storage_prefix or the named store"
     )
     is_upgraded = (
         Path(config.block_directory).exists()

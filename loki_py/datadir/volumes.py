@@ -1,8 +1,9 @@
 """Notice that a folder of a single process is not the one that it used before.
 
-Each folder has a *mark*, an empty file with an id in its name. The data directory has a
-*record* of each mark whose folder may hold entries that are nowhere else
-(docs/formats/store-marks.md). Members of a cluster have etcd for that. Blocking.
+The folders of the WAL and the block files each have a *mark*, an empty file with an id
+in its name. The data directory has a *record* of each mark whose folder may hold
+entries that are nowhere else (docs/formats/store-marks.md). Members of a cluster have
+etcd for that, and the object store has a `store_record`. Blocking.
 """
 
 import re
@@ -14,14 +15,10 @@ from loki_py.base.runtime.logs import logger_of
 from loki_py.base.system.durable_files import write_durably
 from loki_py.base.system.folders import make_folder, sync_folder
 from loki_py.config.schema import Config
-from loki_py.errors import ConfigInvalid
+from loki_py.datadir import store_record
+from loki_py.datadir.store_record import OBJECTS, RECORDS
 from loki_py.ingester.wal.segment_file import segment_numbers
-
-OBJECTS = "chunks"
-"""The name of the object store's folder in records and backups."""
-
-RECORDS = "volumes"
-"""The folder of the records, in the data directory."""
+from loki_py.storage.identity import FOLDER
 
 _RECORD = re.compile(rf"(wal|blocks|{OBJECTS})-({ULID_PATTERN})")
 _MARK = re.compile(rf"volume-({ULID_PATTERN})")
@@ -31,6 +28,8 @@ log = logger_of("ingester")
 
 def mark_of(record_name: str) -> tuple[str, str] | None:
     """Return the default name of a record's folder, and the name of its mark."""
+    if match := store_record.NAME.fullmatch(record_name):
+        return OBJECTS, f"{FOLDER}/{match[1]}"  # a folder with the store's marks
     match = _RECORD.fullmatch(record_name)
     return (match[1], f"volume-{match[2]}") if match else None
 
@@ -46,24 +45,31 @@ def folders_of(config: Config) -> dict[str, Path]:
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """A record's file, the default name of its folder, and where its mark should be."""
+    """A record's file, the default name of its folder, and what that should contain."""
 
     path: Path
     name: str
-    mark: Path
+    folder: Path
+    mark_name: str
+
+    @property
+    def is_missing(self) -> bool:
+        return not (self.folder / self.mark_name).exists()
 
     @property
     def moved_from(self) -> str:
         """The folder that had the mark, if the configuration now has another."""
-        former = self.path.parent.parent / self.path.read_text("utf-8", "replace")
-        return "" if former.resolve() == self.mark.parent.resolve() else str(former)
+        place = self.path.read_text("utf-8", "replace").rpartition("\n")[2]
+        former = self.path.parent.parent / place
+        is_same = not place or former.resolve() == self.folder.resolve()
+        return "" if is_same else str(former)
 
     @property
     def problem(self) -> str:
         former = self.moved_from
         return (
-            f"{self.mark.parent} is empty, or is not the folder that the store used: "
-            f"it lacks {self.mark.name}{f', which was in {former}' if former else ''}"
+            f"{self.folder} is empty, or is not the folder that the store used: "
+            f"it lacks {self.mark_name}{f', which was in {former}' if former else ''}"
         )
 
     @property
@@ -80,30 +86,24 @@ class Volumes:
     def __init__(self, config: Config) -> None:
         self._data = Path(config.common.path_prefix)
         self._folders = {} if config.is_clustered else folders_of(config)
+        self._objects = Path(config.chunks_directory)
 
     def missing(self) -> list[Record]:
-        return [each for each in self._records() if not each.mark.exists()]
+        return [each for each in self._records() if each.is_missing]
 
     def open(self, new_id: str) -> tuple[str, ...]:
-        """Record the folders in use; return a warning for each that is missing.
-
-        Raises: ConfigInvalid if the folder of the objects is missing.
-        """
+        """Record the local folders in use; return a warning for each missing one."""
         warnings = []
-        for record in self.missing():
-            if record.name == OBJECTS:
-                raise ConfigInvalid(f"{record.problem}; {record.remedy}")
+        for record in (each for each in self.missing() if each.name != OBJECTS):
             log.error("a volume is missing", reason=record.problem)
             warnings += [f"entries may be missing: {record.problem}; {record.remedy}"]
-        for name, folder in self._folders.items():
+        for name in ("wal", "blocks"):
+            folder = self._folders[name]
             try:
                 self._record(name, folder, new_id)
             except OSError as error:  # a full disk must not stop what frees it
                 log.warning("volume not recorded", path=str(folder), reason=str(error))
         return tuple(warnings)
-
-    def store_mark(self) -> Path | None:
-        return next((r.mark for r in self._records() if r.name == OBJECTS), None)
 
     def close(self, *, is_flushed: bool) -> None:
         """Forget the folders that the stopped ingester has left no entries in."""
@@ -111,20 +111,21 @@ class Volumes:
         is_empty = {"wal": is_cut, "blocks": is_cut and is_flushed}
         try:
             for record in self._records():
-                if is_empty.get(record.name) and record.mark.exists():
+                if is_empty.get(record.name) and not record.is_missing:
                     record.path.unlink()
                     sync_folder(record.path.parent)
         except OSError as error:
             log.warning("volume still recorded", reason=str(error))
 
     def _records(self) -> list[Record]:
-        paths = sorted((self._data / RECORDS).glob("*"))
-        marks = ((path, mark_of(path.name)) for path in paths)
-        return [
-            Record(path, mark[0], self._folders[mark[0]] / mark[1])
-            for path, mark in marks
-            if mark and mark[0] in self._folders
-        ]
+        records = []
+        for path in sorted((self._data / RECORDS).glob("*")):
+            if (mark := mark_of(path.name)) and mark[0] in self._folders:
+                name, mark_name = mark
+                is_store = mark_name.startswith(FOLDER)  # it is below the prefix
+                folder = self._objects if is_store else self._folders[name]
+                records.append(Record(path, name, folder, mark_name))
+        return records
 
     def _record(self, name: str, folder: Path, new_id: str) -> None:
         make_folder(folder)

@@ -10,7 +10,7 @@ from loki_py.config.schema import Config
 from loki_py.deletion.due import REMOVES
 from loki_py.deletion.horizons import Horizon, horizons_of
 from loki_py.deletion.requests import RequestState, tombstone_of
-from loki_py.deletion.retention import retention_of
+from loki_py.deletion.retention import retention_of, until_confirmed
 from loki_py.deletion.store import DeleteStore
 from loki_py.model.tombstones import FOR_EVER, Tombstones
 from loki_py.storage.abc import ObjectStore
@@ -62,5 +62,6 @@ class Removals:
             or (is_removing and now_ns - each.request.created_ns >= self.hiding_ns)
         ]
         retention = retention_of(limits) if self.is_enabled else FOR_EVER
+        retention = until_confirmed(retention, FOR_EVER)  # else horizons show it
         horizons = horizons_of(store, tenant).values()
         return Removed(Tombstones(tuple(requests), retention, now_ns), tuple(horizons))

@@ -34,7 +34,7 @@ class Deletions:
     Attributes:
         cancel_ns: how long a request can be cancelled without force.
         interval_ns_max: the largest allowed `max_interval`.
-        notify: called with a tenant whose requests changed.
+        notify: called with a tenant whose requests changed, or with "" for all.
     """
 
     store: DeleteStore

@@ -1,6 +1,6 @@
 """The values that all other packages exchange.
 
-Entries: `tenants`, `labels`, `matchers`, `value_matching`, `label_policy`,
+Entries: `tenants`, `tenancy`, `labels`, `matchers`, `value_matching`, `label_policy`,
 `selector_index`, `stream_list`, `batch`, `joined_batch`, `arrow_batch`, `group_batch`,
 `runs`, `label_maps`, `levels`, `entry_queue`. Outcomes: `results`, `backfill`,
 `ui_links`, `partial_responses`. Stored data: `object_keys`, `chunk_refs`,

@@ -14,6 +14,7 @@
     @store/…                                         see `storage.identity`
     @store/claims/…                                  see `holders.claims.vouchers`
     @store/keys/…                                    see `cluster.proofs.security`
+    @store/tenancy/…                                 see `app.tenancy`
 
 Tenant and writer are percent-encoded, so that neither can add or hide a path segment.
 The day (UTC) is that of the newest entry that an object covers, whatever the writer's

@@ -149,6 +149,18 @@ class Kind(Enum):
         "Deletion is suspended",
         "Correct the clock or the retention, or run `loki-py compact --confirm`.",
     )
+    EXPIRY_WAITS = _Texts(
+        "warning",
+        "Expired lines are kept",
+        "Correct the clock. If it is right, as after downtime, run "
+        "`loki-py compact --confirm`.",
+    )
+    RETENTION_SHORTENED = _Texts(
+        "warning",
+        "Retention was shortened",
+        "If that is a mistake, restore the former value. If not, this ends by itself, "
+        "or with `loki-py compact --confirm`.",
+    )
     OBJECTS_SET_ASIDE = _Texts(
         "warning",
         "Objects cannot be read",
@@ -172,10 +184,10 @@ class Kind(Enum):
     )
     TENANTS_MIXED = _Texts(
         "warning",
-        "Tenants are mixed",
-        "To separate new lines, restart with --tenants (tenants_enabled: true), or "
-        "auth_enabled: true, which requires the header; earlier lines stay in "
-        "no_auth_tenant. To keep one tenant, stop sending the header, and restart.",
+        "A second tenant is refused",
+        "To separate new lines, restart with --tenants (tenants_enabled: true); "
+        "earlier lines stay in no_auth_tenant. To keep one tenant under any name, "
+        "restart with auth_enabled: false.",
     )
     WORKER_ENDED = _Texts(
         "warning",

@@ -93,7 +93,6 @@ class Querier:
         results: the result cache; by default one in this process.
         memory: the budget shared by the running queries of all tenants.
         shards: divides large queries among queriers; None if there are no others.
-        warnings: returns the warnings that apply to all results at present.
     """
 
     def __init__(
@@ -107,7 +106,6 @@ class Querier:
         memory: QueryMemory | None = None,
         shards: QueryShards | None = None,
         metrics: QueryMetrics | None = None,
-        warnings: Callable[[], tuple[str, ...]] = tuple,
         forward: Forward | None = None,
     ) -> None:
         self._sources = sources
@@ -117,7 +115,6 @@ class Querier:
         self._results = results or ResultCache()
         self._memory = memory or QueryMemory()
         self._shards = shards
-        self._warnings = warnings
         self._forward = forward
         self._metrics = metrics or QueryMetrics(
             CollectorRegistry(), executor.slots, self._memory, self._results
@@ -242,8 +239,7 @@ class Querier:
                 for matchers in groups
             ]
         values = sorted(chain(*(each.value for each in found)))  # merges sorted runs
-        warnings = warnings_of(found) + self._warnings()
-        return WithWarnings(list(dict.fromkeys(values)), warnings)
+        return WithWarnings(list(dict.fromkeys(values)), warnings_of(found))
 
     async def series(
         self, tenant: str, request: MetadataRequest
@@ -259,7 +255,7 @@ class Querier:
         series = await self.executor.call(
             partial(distinct_streams, lists), tenant=tenant
         )
-        return WithWarnings(series, warnings_of(found) + self._warnings())
+        return WithWarnings(series, warnings_of(found))
 
     def _selection(
         self, tenant: str, request: MetadataRequest
@@ -324,7 +320,7 @@ class Querier:
         if self._sources.policy:
             cost = cost.of_visible_streams()
         warnings = (warning for each in outcomes for warning in each.selected.gone)
-        return value, cost, tuple(dict.fromkeys(warnings)) + self._warnings()
+        return value, cost, tuple(dict.fromkeys(warnings))
 
     async def select(self, tenant: str, scan: Scan) -> Selected:
         """Return what a scan would read. Raises: RequestRejected, Unavailable."""

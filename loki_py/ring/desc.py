@@ -64,7 +64,6 @@ class Report(msgspec.Struct, frozen=True, omit_defaults=True):
         probes: whether it calls ingesters, and so probes their addresses.
         store_refusal: why it does not use its object store; empty if it does.
         foreign_mark: the key of a mark that shows another cluster in its object store.
-        ignored_tenants: tenants that its clients have named although tenancy is off.
         security: keyed digests of its tokens, roles and keys, by setting.
     """
 
@@ -73,7 +72,6 @@ class Report(msgspec.Struct, frozen=True, omit_defaults=True):
     failed_probes: tuple[FailedProbe, ...] = ()
     store_refusal: str = ""
     foreign_mark: str = ""
-    ignored_tenants: tuple[str, ...] = ()
     security: dict[str, str] = {}
 
 

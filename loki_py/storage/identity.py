@@ -1,14 +1,14 @@
-"""The marks that identify an object store, and stores that check them.
+"""The marks that identify an object store, and a store that checks them.
 
-A cluster's mark is an empty object (docs/formats/store-marks.md):
+A mark is an empty object (docs/formats/store-marks.md):
 
     @store/<store id>/<ulid>
 
-A cluster records its newest mark in etcd. A store that has neither that mark nor a
-later one is another store, or an outdated copy. Blocking; called on threads.
+A cluster records its newest mark in etcd, and a single process in its data directory.
+A store that has neither that mark nor a later one is another store, or an outdated
+copy. Blocking; called on threads.
 """
 
-import os
 import re
 from collections.abc import Iterator
 from contextlib import suppress
@@ -19,11 +19,15 @@ from loki_py.base.encoding.ulid import ULID_PATTERN
 from loki_py.base.runtime.clock import new_ulid
 from loki_py.errors import NotReady, ObjectNotFound, Unavailable
 from loki_py.storage.abc import ObjectStore, StoreRefused
+from loki_py.storage.confirmed import put_confirmed
 from loki_py.storage.deferred import ForwardingStore
 from loki_py.storage.removal import Reason, remove_object
 
 FOLDER = "@store"
 VERSION = 1
+
+RENEWAL_S = 600.0
+"""How often the mark is renewed, so that no lifecycle rule of the bucket expires it."""
 
 CHECKS_MAX = 10
 """How often a call checks the store, if the mark changes during each check."""
@@ -58,7 +62,7 @@ def write_mark(
     """Write a mark that is later than `after` and than those in the store."""
     last = max(filter(None, [after, *marks_in(store, store_id)]), default=None)
     mark = Mark(store_id, new_ulid(now_ns, after=last.key if last else ""))
-    store.put(mark.key, b"")
+    put_confirmed(store, mark.key, b"")
     return mark
 
 
@@ -72,7 +76,7 @@ class Expected(NamedTuple):
     """What a process knows about the store that it should have.
 
     Attributes:
-        mark: the cluster's last known mark, from etcd or else from our ingester's disk.
+        mark: the last known mark, from etcd or else from our ingester's disk.
         disk_store_id: the id of the store that our ingester's disk was last used with.
     """
 
@@ -80,8 +84,22 @@ class Expected(NamedTuple):
     disk_store_id: str = ""
 
 
+class Owner(NamedTuple):
+    """Whose store is expected, and what to do if it is another; for messages."""
+
+    name: str
+    remedy: str
+
+
+CLUSTER = Owner(
+    "the cluster",
+    "Give all processes the same common.storage, and share a directory among all their "
+    "machines. If this is the right store, POST accept=store to /ring of this process",
+)
+
+
 class CheckedStore(ForwardingStore):
-    """An `ObjectStore` that refuses all calls if it is not the cluster's store.
+    """An `ObjectStore` that refuses all calls if it is not its owner's store.
 
     Until one check has completed, every call begins with a check. So no flush or query
     reaches a wrong store, even if that was unreachable at the start.
@@ -89,13 +107,13 @@ class CheckedStore(ForwardingStore):
     Args:
         place: names the process and its store, at the beginning of a refusal.
         history_files: names the files that hold `Expected.disk_store_id`.
-        is_directory: whether each listing checks again, because a directory that was
-            unmounted looks like an empty store.
+        is_directory: whether each listing and write checks again, because a directory
+            that was unmounted looks like an empty store.
 
     Attributes:
-        expected: None until etcd has been read.
+        expected: None until etcd or the data directory has been read.
         refusal: why the store must not be used; empty if it may.
-        proven: the cluster's mark at the last check that found it.
+        proven: the expected mark at the last check that found it.
     """
 
     def __init__(
@@ -105,8 +123,9 @@ class CheckedStore(ForwardingStore):
         history_files: str,
         *,
         is_directory: bool = False,
+        owner: Owner = CLUSTER,
     ) -> None:
-        self._is_directory = is_directory
+        self._is_directory, self._owner = is_directory, owner
         self.unchecked = unchecked
         self.expected: Expected | None = None
         self.refusal = ""
@@ -121,6 +140,10 @@ class CheckedStore(ForwardingStore):
     def list(self, prefix: str) -> Iterator[str]:
         self.check_directory()
         return super().list(prefix)
+
+    def put(self, key: str, source: bytes | Path) -> None:
+        self.check_directory()
+        super().put(key, source)
 
     def check_directory(self) -> None:
         if self._is_directory:
@@ -140,7 +163,7 @@ class CheckedStore(ForwardingStore):
     def check(self) -> None:
         """Compare the store with `expected`. Raises: Unavailable."""
         if (expected := self.expected) is None:
-            raise NotReady("the object store is not used before etcd has been read")
+            raise NotReady("the object store is not used before its mark is known")
         try:
             why = self._difference(expected)
         except ObjectNotFound as error:  # a proxy without a route answers 404 to all
@@ -154,12 +177,8 @@ class CheckedStore(ForwardingStore):
         store, (mark, disk_store_id) = self.unchecked, expected
         if mark and not (self.has(mark) or self._was_deleted(mark)):
             kind = "an outdated copy of" if marks_in(store, mark.store_id) else "not"
-            return (
-                f"which is {kind} the cluster's store: it lacks {mark.key}. Give all "
-                "processes the same common.storage, and share a directory among all "
-                "their machines. If this is the right store, POST accept=store to "
-                "/ring of this process"
-            )
+            owner, remedy = self._owner
+            return f"which is {kind} {owner}'s store: it lacks {mark.key}. {remedy}"
         is_settled = self.proven or disk_store_id in {"", mark and mark.store_id}
         if not (is_settled or marks_in(store, disk_store_id)):
             return (
@@ -181,27 +200,3 @@ class CheckedStore(ForwardingStore):
         """Whether somebody has deleted the mark, rather than unmounted the store."""
         folders = self.unchecked.folders("") if mark == self.proven else ()
         return any(name != FOLDER for name in folders)
-
-
-class MountedStore(ForwardingStore):
-    """A single process's directory; it refuses all calls while its volume is gone.
-
-    Attributes:
-        mark: a file that only the right volume has; None if none is known.
-    """
-
-    def __init__(self, unchecked: ObjectStore) -> None:
-        self._unchecked = unchecked
-        self.mark: Path | None = None
-
-    @property
-    def has_slow_reads(self) -> bool:
-        return self._unchecked.has_slow_reads
-
-    def chosen(self) -> ObjectStore:
-        if self.mark and not os.access(self.mark, os.F_OK):
-            raise StoreRefused(
-                f"{self.mark.parent} was removed, emptied or unmounted: it lacks "
-                f"{self.mark.name}. Bring it back, or restore a backup"
-            )
-        return self._unchecked

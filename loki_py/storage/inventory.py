@@ -35,6 +35,10 @@ def has_objects(store: ObjectStore, tenant: str) -> bool:
     )
 
 
+def has_lines(store: ObjectStore, tenant: str) -> bool:
+    return any(keys_of(store, tenant, "packs"))
+
+
 def keys_of(store: ObjectStore, tenant: str, kind: ObjectKind) -> Iterator[str]:
     """Yield the keys of a tenant's index files, packs or patterns, ascending."""
     return filter(parts_of_key, store.list(prefix_of(tenant, kind)))

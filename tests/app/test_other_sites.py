@@ -14,13 +14,9 @@ METHODS = ("GET", "HEAD", "POST", "PUT", "DELETE")
 CHANGED_BY_GET = {
     "/compactor/run",
     "/compactor/plan",
-    "/compactor/confirm",
-    "/feeder/events",
-    "/feeder/retry",
     "/flush",
     "/ingester/shutdown",
     "/ingester/prepare_shutdown",
-    "/loki/api/v1/release_streams",
 }
 """The routes that other sites may not link to.
 
@@ -126,11 +122,10 @@ async def test_configured_origins_are_treated_as_same_origin(new_client):
     assert "'localhost:3100'" in by_default.text
 
 
-async def test_host_is_not_checked_when_listening_on_all_interfaces(new_client):
-    """Remote clients may use any host name for the server."""
+async def test_host_is_checked_when_listening_on_all_interfaces(new_client):
     client = new_client("server.http_listen_address=0.0.0.0")
 
-    assert (await client.get("/ready", headers=REBOUND)).status_code == 503
+    assert (await client.get("/ready", headers=REBOUND)).status_code == 403
 
 
 async def test_pages_can_not_be_framed(new_client):

@@ -170,7 +170,7 @@ async def test_token_of_a_tenant_is_refused_with_the_setting_to_change(tmp_path)
             response = await push(client, body_of(), **{"X-Scope-OrgID": "a"})
 
     assert response.status_code == 403
-    assert "Set auth_enabled: true" in response.text
+    assert "Start with --tenants" in response.text
     [warning] = [each for each in logged if each.get("setting") == "auth_enabled"]
     assert warning["event"].endswith("a-agent, a-reader, b-reader")
 

@@ -251,7 +251,7 @@ async def test_audit_has_failed_and_refused_reads_but_no_probes(store, tmp_path)
 
 
 async def test_audit_names_the_tenant_that_a_request_was_for(store, tmp_path):
-    """Iceberg has it in the path; without tenancy, the header is ignored."""
+    """Iceberg has it in the path, and ignores the header."""
     for token, path in (
         ("root", "/iceberg/v1/namespaces/fake/tables/logs"),
         ("ab", "/iceberg/v1/namespaces/a%1Fb/tables"),
@@ -259,7 +259,7 @@ async def test_audit_names_the_tenant_that_a_request_was_for(store, tmp_path):
     ):
         await store.get(path, headers=bearer(token, **{"X-Scope-OrgID": "other"}))
 
-    assert [each["tenant"] for each in audited(tmp_path)] == ["fake", "a.b", "fake"]
+    assert [each["tenant"] for each in audited(tmp_path)] == ["fake", "a.b", "other"]
 
 
 async def test_audit_of_reads_does_not_start_without_its_file(tmp_path):
@@ -277,5 +277,7 @@ async def test_stored_tenants_are_listed_only_for_a_token(store, tmp_path):
 
     chunks = {"filesystem": {"chunks_directory": str(tmp_path / "chunks")}}
     common = {"path_prefix": str(tmp_path / "open"), "storage": chunks}
-    async with running_store(tmp_path, {"common": common}) as unsecured:
+    async with running_store(
+        tmp_path, {"common": common, "auth_enabled": True}
+    ) as unsecured:
         assert (await unsecured.get("/session/tenants")).json()["data"] == []

@@ -64,7 +64,7 @@ async def test_tenant_names_are_escaped_or_refused_before_use_in_paths(
     assert flushed.status_code == 204
     assert [path.name for path in tmp_path.iterdir()] == [folder.name]
     prefixes = {path.name for path in (folder / "chunks").iterdir() if path.is_dir()}
-    assert prefixes - {".unfinished", ".journal", "@compactor"} == {  # not tenants
+    assert prefixes - {".unfinished", ".journal", "@compactor", "@store"} == {
         "%2E..", "index", "%2Eunfinished", "%2E.a", "a..", "%2A", "%21%27%28%29",
         "packs", "-rf", "CON",
     }  # fmt: skip

@@ -11,10 +11,11 @@ from fakes.flushes import rows_stored
 
 from loki_py.backup.command import back_up_store
 from loki_py.config.loader import parse_config
-from loki_py.datadir.volumes import Volumes
+from loki_py.datadir.store_record import write_record
 from loki_py.storage import journal
 from loki_py.storage.documents import Documents, key_prefix
 from loki_py.storage.filesystem import FilesystemStore
+from loki_py.storage.identity import write_mark
 
 
 class BackedUp(World):
@@ -165,7 +166,8 @@ async def test_nothing_is_taken_from_the_volume_of_another_store(world, tmp_path
     other = BackedUp(tmp_path / "other")
     other.delete('{app="app0"}')
     for number, each in enumerate((world, other)):
-        Volumes(each.config).open(f"{number:026}")
+        mark = write_mark(each.store, f"{number:026}", after=None, now_ns=1)
+        write_record(each.config, mark)
     world.back_up()
     before = world.in_backup()
     shutil.rmtree(world.root)

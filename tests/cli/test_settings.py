@@ -143,7 +143,7 @@ def test_empty_path_prefix_is_the_default_unless_the_root_has_data(read, monkeyp
     assert read(text)[0].wal_directory == "/wal"
 
 
-def test_cluster_of_loki_without_a_replication_factor_gets_a_note(read):
+def test_cluster_without_a_replication_factor_has_lokis(read):
     ring = "common: {ring: {kvstore: {store: etcd, etcd: {endpoints: ['a:1']}}}}"
 
-    assert "in Loki, 3" in read(LOKIS + ring)[1]["common.replication_factor"]
+    assert read(LOKIS + ring)[0].common.replication_factor == 3

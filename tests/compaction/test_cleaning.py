@@ -211,6 +211,7 @@ async def test_foreign_and_unreadable_files_are_never_deleted(world):
     half = world.space.new_key("t", "packs", "2023-11-14")
     world.restore({**foreign, half: b"half"})
     world.set_limits(retention_period="1h")
+    await world.compactor.confirm()
 
     for _ in range(3):
         await world.run(after=DELAY)
@@ -266,6 +267,7 @@ async def test_scheduled_round_does_not_restore_lines_that_a_manual_round_expire
 ):
     world.flush(0, 3)
     world.set_limits(retention_period="23h")
+    await world.compactor.confirm()
     await world.run()
 
     await world.compactor.run_scheduled()

@@ -1,7 +1,4 @@
-"""Deletion is suspended (held) if the clock is wrong or the overrides vanish.
-
-After long downtime, deletion resumes without an operator.
-"""
+"""Deletion is suspended (held) if the clock is wrong or the overrides vanish."""
 
 from dataclasses import replace
 
@@ -80,21 +77,44 @@ async def test_clock_is_checked_against_the_newest_index_file_if_no_time_is_stor
     assert len(await world.rows()) == 45
 
 
-@pytest.mark.parametrize("sign", ["new entries", "a day of running"])
-async def test_retention_resumes_automatically_after_long_downtime(world, sign):
-    world.clock.advance(21 * DAY)
+async def test_expiry_after_a_jump_across_a_restart_waits_for_an_operator(world):
+    """Neither a day of running nor new entries prove the clock right."""
+    world.clock.error_ns = 60 * DAY
     world.restart()
-    await world.run()
-    assert len(await world.rows()) == 15
+    for _ in range(3):
+        flush(world.store, rows(61 * 24), now_ns=world.clock.now_ns())
+        await world.run(after=holds.PROBATION_NS)
 
-    if sign == "new entries":
-        world.flush(22 * 24)
-    else:
-        world.clock.advance(holds.PROBATION_NS)
+    assert len(await world.rows()) == 30
+    assert "compact --confirm" in world.compactor.tools.policy.holds.waiting_expiry()
+
+    await world.compactor.confirm()
     await world.settle()
-
     assert [row for row in await world.rows() if row[1] < NOON + DAY] == []
     assert world.compactor.held() == []
+
+
+async def test_downtime_delays_expiry_by_its_length_and_no_delete_request(world):
+    world.clock.advance(21 * DAY)
+    world.restart()
+    world.delete('{app="app0"}')
+    await world.settle()
+    assert len(world.lines_on_disk()) == 10
+
+    await world.run(after=8 * DAY)
+    await world.settle()
+
+    assert world.lines_on_disk() == []
+
+
+async def test_downtime_needs_no_operator_without_a_retention(world):
+    world.set_limits()
+    world.clock.advance(21 * DAY)
+    world.restart()
+
+    await world.run()
+
+    assert world.compactor.tools.policy.holds.notice() == ""
 
 
 async def test_idle_but_running_store_keeps_applying_retention(world):
@@ -122,6 +142,7 @@ async def test_deletion_is_suspended_if_all_overrides_suddenly_vanish(world, end
     if end == "confirmed":
         other = World(world.space.folder, world.store)
         other.clock.time_ns = world.clock.time_ns
+        other.defaults = world.defaults
         await other.compactor.confirm()
     else:
         world.has_overrides = True
@@ -151,6 +172,7 @@ async def test_clock_that_was_ahead_does_not_stall_delete_requests(world):
 async def expire_all(world):
     """Hide the lines by a retention that was set by mistake."""
     world.set_limits(retention_period="1h")
+    world.compactor.tools.policy.holds.installations.confirm(now_ns=world.clock.time_ns)
     await world.run()
     assert await world.rows() == []
 

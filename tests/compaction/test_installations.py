@@ -331,7 +331,7 @@ def test_retention_with_a_disk_usage_limit_counts_as_shorter_than_without():
 async def test_installation_record_matches_the_example_in_the_docs(world):
     world.set_limits(**SHORT)
     world.set_overrides(t=LONG)
-    await world.run()
+    await world.compactor.confirm()
 
     [key] = records(world)
 

@@ -91,12 +91,12 @@ def test_non_string_secret_is_not_shown_in_the_error():
 )
 def test_string_settings_keep_scalars_that_yaml_would_convert(text):
     config = parse_config(
-        f"no_auth_tenant: {text}\ncommon: {{ring: {{kvstore: {{etcd: "
+        f"common: {{instance_id: {text}, ring: {{kvstore: {{etcd: "
         f"{{username: {text}, password: {text}}}}}}}}}"
     )
 
     etcd = config.common.ring.kvstore.etcd
-    assert config.no_auth_tenant == text
+    assert config.common.instance_id == text
     assert etcd.username == etcd.password.get_secret_value() == text
 
 
@@ -206,7 +206,7 @@ def test_environment_value_with_special_characters_is_preserved(secret):
 def test_environment_variables_may_expand_to_lists_sections_and_yaml_lines():
     config = parse_config(
         "limits_config:\n  max_query_series: 7\n  ${MORE}\nserver: ${SERVER}\n${PART}\n"
-        "common: {ring: {kvstore: {etcd: {endpoints: ${ETCD}}}}}",
+        "common: {ring: {kvstore: {store: etcd, etcd: {endpoints: ${ETCD}}}}}",
         environment={
             "MORE": "max_line_size: 1MB",
             "SERVER": "{http_listen_port: 1, log_level: warn}",
@@ -231,27 +231,29 @@ def test_error_at_an_unexpanded_variable_suggests_expand_env():
 
 def test_values_of_loki_command_line_switches_are_not_parsed_as_yaml():
     config = parse_config(
-        "no_auth_tenant: a",
-        switches=[("no_auth_tenant", "b #c: d"), ("server.http_listen_port", "5")],
+        "common: {path_prefix: a}",
+        switches=[("common.path_prefix", "b #c: d"), ("server.http_listen_port", "5")],
     )
 
-    assert config.no_auth_tenant == "b #c: d"
+    assert config.common.path_prefix == "b #c: d"
     assert config.server.http_listen_port == 5
 
 
 def test_environment_is_not_expanded_by_default():
     warnings = {}
 
-    config = parse_config("no_auth_tenant: ${HOME}  # ${X}", note=warnings.__setitem__)
+    config = parse_config(
+        "common:\n  path_prefix: ${HOME}  # ${X}", note=warnings.__setitem__
+    )
 
-    assert config.no_auth_tenant == "${HOME}"
-    assert "--config.expand-env" in warnings["no_auth_tenant"]
+    assert config.common.path_prefix == "${HOME}"
+    assert "--config.expand-env" in warnings["common.path_prefix"]
 
 
 def test_doubled_dollar_is_a_literal_dollar():
-    config = parse_config("no_auth_tenant: $${HOME}", environment={"HOME": "x"})
+    config = parse_config("common:\n  path_prefix: $${HOME}", environment={"HOME": "x"})
 
-    assert config.no_auth_tenant == "${HOME}"
+    assert config.common.path_prefix == "${HOME}"
 
 
 def test_dump_is_read_back_to_the_same_settings():

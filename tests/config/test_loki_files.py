@@ -74,7 +74,8 @@ def test_local_config_stores_objects_in_its_directory():
 
 
 def test_helm_chart_config_uses_its_bucket_and_cache():
-    config, warnings = read(CHART + SCHEMA % "s3")
+    alone = ["common.ring.kvstore.store=inmemory"]
+    config, warnings = read(CHART + SCHEMA % "s3", assignments=alone)
 
     assert config.common.storage.s3.bucket == "logs"
     cache = config.chunk_store.cache.memcached
@@ -328,11 +329,34 @@ def test_keys_that_loki_does_not_document_are_accepted(key):
     assert len(warnings) == 1
 
 
-def test_memberlist_falls_back_to_a_single_process_with_a_warning():
+@pytest.mark.parametrize(
+    ("text", "key"),
+    [
+        ("memberlist: {join_members: [loki]}", "memberlist.join_members"),
+        ("common: {ring: {kvstore: {store: consul}}}", "store: consul"),
+        ("ingester: {lifecycler: {ring: {kvstore: {store: consul}}}}", "store: consul"),
+        ("common: {ring: {kvstore: {etcd: {endpoints: ['a:1']}}}}", "etcd.endpoints"),
+    ],
+)
+def test_members_that_could_not_see_each_other_do_not_start(text, key):
+    with pytest.raises(ConfigInvalid, match=f"{key} is for a cluster, but each"):
+        read(text)
+
+
+def test_file_of_loki_has_its_defaults_except_for_the_listen_address():
+    config, _ = read(SCHEMA % "filesystem")
+    own, _ = read("limits_config: {retention_period: 7d}")
+
+    assert (config.auth_enabled, config.compactor.retention_enabled) == (True, False)
+    assert (own.auth_enabled, own.compactor.retention_enabled) == (False, True)
+    assert config.server.http_listen_address == own.server.http_listen_address
+
+
+def test_memberlist_without_members_is_a_single_process_with_a_warning():
     config, warnings = read("common: {ring: {kvstore: {store: memberlist}}}")
 
     assert config.common.ring.kvstore.store == "inmemory"
-    assert "etcd" in warnings["common.ring.kvstore.store"]
+    assert "alone" in warnings["common.ring.kvstore.store"]
 
 
 def test_command_line_wins_over_a_loki_config_file():

@@ -12,6 +12,7 @@ RULES = "ruler_storage.local.directory"
 OLD_RULES = "ruler.storage.local.directory"
 OLD_FILE = "limits_config.per_tenant_override_config"
 S3 = "common.storage.s3"
+RING = {"common.ring.kvstore.store": "etcd"}
 
 
 def text_of(settings):
@@ -74,10 +75,13 @@ def read(settings, **how):
             {"common.ring.kvstore.prefix": "loki"},
             {"common.ring.kvstore.prefix": "loki/"},
         ),
-        ({f"{ETCD}.endpoints": "['http://a:1']"}, {f"{ETCD}.endpoints": "['a:1']"}),
         (
-            {f"{ETCD}.endpoints": "['https://a:1/']"},
-            {f"{ETCD}.endpoints": "['a:1']", f"{ETCD}.tls_enabled": "true"},
+            {**RING, f"{ETCD}.endpoints": "['http://a:1']"},
+            {**RING, f"{ETCD}.endpoints": "['a:1']"},
+        ),
+        (
+            {**RING, f"{ETCD}.endpoints": "['https://a:1/']"},
+            {**RING, f"{ETCD}.endpoints": "['a:1']", f"{ETCD}.tls_enabled": "true"},
         ),
         (
             {CLIENT: "{a: {url: u, basic_auth: null, remote_timeout: 0}}"},

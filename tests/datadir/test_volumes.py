@@ -9,9 +9,6 @@ from loki_py.backup.command import back_up_store
 from loki_py.config.loader import parse_config
 from loki_py.datadir.volumes import Volumes
 from loki_py.errors import ConfigInvalid
-from loki_py.storage.abc import StoreRefused
-from loki_py.storage.filesystem import FilesystemStore
-from loki_py.storage.identity import MountedStore
 
 IDS = (f"{number:026}" for number in itertools.count(1))
 
@@ -54,18 +51,6 @@ def test_missing_local_volume_is_a_warning_until_it_is_back(data, name, kind):
     assert start(data) == ()
 
 
-@pytest.mark.parametrize("kind", ["empty", "foreign"])
-def test_missing_objects_refuse_the_start_until_the_record_is_deleted(data, kind):
-    replace_volume(data, "chunks", kind)
-    [record] = data.glob("volumes/chunks-*")
-
-    with pytest.raises(ConfigInvalid, match=f"delete {record} and start again"):
-        start(data)
-
-    record.unlink()
-    assert start(data) == ()
-
-
 @pytest.mark.parametrize(
     ("segment", "is_flushed", "warnings_count"),
     [(False, True, 0), (False, False, 1), (True, True, 2)],
@@ -95,14 +80,3 @@ def test_backup_without_the_settings_of_the_store_says_where_its_wal_is(data, tm
 
     with pytest.raises(ConfigInvalid, match=f"has its wal in {tmp_path}/fast, not in"):
         back_up_store(config_of(data), tmp_path / "copy", lambda _: None)
-
-
-def test_objects_that_vanish_while_the_store_runs_are_no_empty_store(data):
-    store = MountedStore(FilesystemStore(data / "chunks"))
-    store.mark = Volumes(config_of(data)).store_mark()
-    assert list(store.list("t/")) == []
-
-    replace_volume(data, "chunks", "foreign")
-
-    with pytest.raises(StoreRefused, match="removed, emptied or unmounted"):
-        store.list("t/")

@@ -141,6 +141,7 @@ TOKENS = [
 def guarded():
     """Yield a server that requires tokens."""
     settings = {
+        "tenants_enabled": "false",  # the fuzzer sends any name
         "security.enabled": "true",
         "security.tokens": json.dumps(TOKENS),
         "ingester.disk_ceiling_ratio": "1",

@@ -92,7 +92,7 @@ def test_import_under_another_tenant_name_adds_no_detected_level(server, tmp_pat
 
 def test_import_of_several_tenants_into_a_single_tenant_server_is_refused(tmp_path):
     root = unpacked("v12-gzip", tmp_path)
-    with Server({}) as single:
+    with Server({"auth_enabled": "false"}) as single:
         single.start()
 
         refused = run(single.port, tmp_path, root)

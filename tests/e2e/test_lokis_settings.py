@@ -12,7 +12,10 @@ from launcher.member import PROGRAM
 S = 10**9
 DAY = 86_400 * S
 SELECT = '{app="till"}'
-LOKIS = {"schema_config.configs": "[{object_store: filesystem, schema: v13}]"}
+LOKIS = {
+    "auth_enabled": "false",
+    "schema_config.configs": "[{object_store: filesystem, schema: v13}]",
+}
 
 
 def push(api, *ages_s):

@@ -32,7 +32,7 @@ def test_cluster_runs_on_the_backup_of_its_lost_object_store(tmp_path):
             shutil.copytree(objects, copy, dirs_exist_ok=True)
         push(pairs[1], flushed_by=nodes)
         push(pairs[2], flushed_by=())
-        marks = {each.name for each in copy.glob("@store/*/*") if each.is_file()}
+        marks = {each.name for each in copy.glob("@store/0*/*")}
         nodes[1].kill()  # a start renews the mark, as every ten minutes do
         cluster.restart(nodes[1])
         until(lambda: marks.isdisjoint(p.name for p in objects.glob("@store/*/*")))

@@ -115,9 +115,9 @@ async def running_store(folder, settings, environment=SYSTEM):
     """Yield a client of a store in this process; its `wired` is that store."""
     given = {"common": {"path_prefix": str(folder)}, "otlp": {"grpc_listen_port": 0}}
     wired = wire(parse_config(json.dumps(given | settings)), LogLevel(), environment)
-    await wired.lifecycle.start()
     transport = httpx.ASGITransport(wired.app)
     try:
+        await wired.lifecycle.start()
         async with httpx.AsyncClient(
             transport=transport, base_url="https://logs.test"
         ) as client:

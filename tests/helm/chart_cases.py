@@ -237,6 +237,11 @@ def pods(name):
         yield item, template["metadata"]["labels"], template["spec"]
 
 
+def is_rollout(item):
+    """The rollout has one pod, which serves nothing and may be stopped at any time."""
+    return item["metadata"]["labels"]["app.kubernetes.io/component"] == "rollout"
+
+
 def containers(name):
     return [
         (item, container)

@@ -4,26 +4,33 @@ import contextlib
 import json
 import ssl
 import subprocess
+import time
 
 import httpx
 import pytest
 from chart_cases import CLUSTER, SCALABLE, VALUE_SETS, ZONES, each_set, of_kind
 from fakes.certificates import Authority
 from fakes.etcd_server import EtcdServer
+from fakes.releases import RELEASED, extract
 from fakes.required import require
 from fakes.waiting import until
 from helm_program import FOLDER, HelmFailed, helm, merged
 
 from launcher.ports import free_port
 from launcher.programs import start_listening
-from loki_py.app.member.stateful_set import is_scaled_away
+from loki_py.app.kubernetes.rollout import Rollout
+from loki_py.app.kubernetes.scale import is_scaled_away
+from loki_py.base.runtime.clock import ManualClock
+from loki_py.base.time_units import NS_PER_S
 from loki_py.config.schema import StatefulSetConfig
 
 pytestmark = [pytest.mark.nightly, pytest.mark.timeout(600)]
 
 TOKEN = "token-of-the-test"
 WAIT_S_MAX = 120
-CONTROLLERS = "statefulset,deployment,replicaset,garbagecollector,serviceaccount"
+CONTROLLERS = (
+    "statefulset,deployment,replicaset,garbagecollector,serviceaccount,disruption"
+)
 PODS = "/api/v1/namespaces/obs/pods"
 CLAIMS = "/api/v1/namespaces/obs/persistentvolumeclaims"
 RESTRICTED = {"pod-security.kubernetes.io/enforce": "restricted"}
@@ -55,8 +62,26 @@ class Kubernetes:
     def __init__(self, api, kubeconfig, authority):
         self.api, self.kubeconfig, self.authority = api, kubeconfig, authority
 
-    def helm(self, verb, release, values):
-        helm(verb, release, FOLDER, values=values, kubeconfig=self.kubeconfig)
+    def helm(self, verb, release, values, chart=FOLDER):
+        helm(verb, release, chart, values=values, kubeconfig=self.kubeconfig)
+
+    def act_as(self, account, folder, monkeypatch):
+        """Give this process the credentials and variables of a pod."""
+        path = f"/api/v1/namespaces/obs/serviceaccounts/{account}/token"
+        token = self.api.post(path, json={"spec": {}}).json()["status"]["token"]
+        (folder / "token").write_text(token)
+        (folder / "namespace").write_text("obs")
+        (folder / "ca.crt").write_bytes(self.authority.file.read_bytes())
+        monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "localhost")
+        monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(self.api.base_url.port))
+
+    def set_ready(self, pod, *, is_ready):
+        condition = {"type": "Ready", "status": str(is_ready)}
+        self.api.patch(
+            f"{PODS}/{pod}/status",
+            json={"status": {"phase": "Running", "conditions": [condition]}},
+            headers={"Content-Type": "application/merge-patch+json"},
+        ).raise_for_status()
 
     def create(self, path, item):
         self.api.post(path, json=item).raise_for_status()
@@ -200,13 +225,7 @@ def test_only_the_pods_that_a_scale_down_removes_detect_the_scale_down(
     kubernetes.helm("install", release, merged(base, {part: {"replicas": many}}))
     until(lambda: len(writers()) == many * (len(zones) or 1), "pods are missing")
     before = writers()
-    account = f"/api/v1/namespaces/obs/serviceaccounts/{release}-loki-py/token"
-    token = kubernetes.api.post(account, json={"spec": {}}).json()["status"]["token"]
-    (tmp_path / "token").write_text(token)
-    (tmp_path / "namespace").write_text("obs")
-    (tmp_path / "ca.crt").write_bytes(kubernetes.authority.file.read_bytes())
-    monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "localhost")
-    monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(kubernetes.api.base_url.port))
+    kubernetes.act_as(f"{release}-loki-py", tmp_path, monkeypatch)
 
     def leaves(pod):
         name = pod.rpartition("-")[0]
@@ -218,3 +237,52 @@ def test_only_the_pods_that_a_scale_down_removes_detect_the_scale_down(
     until(lambda: len(writers()) == 3, "no pod is deleted")
 
     assert writers() == {uid: pod for uid, pod in before.items() if not leaves(pod)}
+
+
+@pytest.mark.parametrize(
+    ("component", "zones"), [("write", []), ("write", ZONES), ("etcd", [])]
+)
+def test_upgrade_from_the_last_release_never_stops_a_second_pod(
+    kubernetes, tmp_path, monkeypatch, component, zones
+):
+    """The test takes the part of the nodes, and runs the rollout with its Role."""
+    release = f"rolled-{component}-{len(zones)}"
+    values = merged(SCALABLE, {"ring": {"zones": zones}, "etcd": {"replicas": 3}})
+    values = merged(values, {"write": {"replicas": 1 if zones else 3}})
+    changed = {"podAnnotations": {"changed": "yes"}}
+
+    def pods():
+        found = kubernetes.pods(release).items()
+        return {
+            pod["name"]: uid
+            for uid, pod in found
+            if pod["labels"]["app.kubernetes.io/component"] == component
+        }
+
+    def run(steps_count):
+        """Return the pods that have been replaced."""
+        for _ in range(steps_count):
+            rollout.step()
+            clock.advance(5 * NS_PER_S)
+            time.sleep(0.2)
+        until(lambda: len(pods()) == 3, "a pod is not created again")
+        return [name for name, uid in sorted(pods().items()) if uid != before[name]]
+
+    extract(RELEASED, tmp_path, "helm")
+    kubernetes.helm("install", release, values, tmp_path / "helm" / "loki-py")
+    until(lambda: len(pods()) == 3, "pods are missing")
+    first, second, third = sorted(before := pods())
+    for pod in before:
+        kubernetes.set_ready(pod, is_ready=pod != first)
+    kubernetes.helm("upgrade", release, merged(values, {component: changed}))
+    kubernetes.act_as(f"{release}-loki-py-rollout", tmp_path, monkeypatch)
+    sets = sorted({pod.rpartition("-")[0] for pod in before})
+    clock = ManualClock()
+    rollout = Rollout(sets, tmp_path, lambda: clock.monotonic_ns() / NS_PER_S)
+
+    assert run(10) == []
+    assert run(20) == [first]  # it has been down for a minute
+    kubernetes.set_ready(first, is_ready=True)
+    assert run(20) == [first, third]
+    kubernetes.set_ready(third, is_ready=True)
+    assert run(20) == [first, second, third]

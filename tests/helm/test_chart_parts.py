@@ -13,6 +13,7 @@ from chart_cases import (
     WORKLOADS,
     chosen,
     each_set,
+    is_rollout,
     named,
     of_kind,
     pods,
@@ -188,7 +189,8 @@ def test_network_policies_cover_all_pods_and_name_existing_ports():
                 ports = {p["name"] for c in spec["containers"] for p in c["ports"]}
                 for rule in policy["spec"]["ingress"]:
                     assert {port["port"] for port in rule["ports"]} <= ports
-        assert {item["metadata"]["name"] for item in of_kind(name, *WORKLOADS)} == {
+        listening = (item for item in of_kind(name, *WORKLOADS) if not is_rollout(item))
+        assert {item["metadata"]["name"] for item in listening} == {
             item["metadata"]["name"]
             for policy in of_kind(name, "NetworkPolicy")
             for item in chosen(name, policy["spec"]["podSelector"])

@@ -6,6 +6,7 @@ from chart_cases import (
     VALUE_SETS,
     containers,
     each_set,
+    is_rollout,
     named,
     of_kind,
     pods,
@@ -94,7 +95,7 @@ def test_ingester_without_a_volume_flushes_on_shutdown():
 
 @each_set
 def test_only_clustered_writers_may_read_their_stateful_sets_replica_count(name):
-    roles = of_kind(name, "Role")
+    roles = [role for role in of_kind(name, "Role") if not is_rollout(role)]
     allowed = [each for role in roles for each in role["rules"][0]["resourceNames"]]
     writers = []
     for item, labels, spec in pods(name):
@@ -103,7 +104,8 @@ def test_only_clustered_writers_may_read_their_stateful_sets_replica_count(name)
         own = f"--set=ingester.stateful_set.name={item['metadata']['name']}"
 
         assert (own in spec["containers"][0].get("args", ())) == reads_scale
-        assert ("serviceAccountToken" in str(spec.get("volumes"))) == reads_scale
+        has_token = "serviceAccountToken" in str(spec.get("volumes"))
+        assert has_token == (reads_scale or is_rollout(item))
         writers += [item["metadata"]["name"]] * reads_scale
 
     assert allowed == writers
@@ -177,12 +179,25 @@ def test_ingesters_are_configured_with_their_zone():
 
 
 @each_set
-def test_zoned_stateful_sets_use_the_on_delete_update_strategy(name):
-    for item in of_kind(name, "StatefulSet"):
-        is_zone = "loki-py/zone" in item["spec"]["selector"]["matchLabels"]
-        strategy = item["spec"]["updateStrategy"]["type"]
+def test_rollout_replaces_exactly_the_pods_that_kubernetes_leaves_alone(name):
+    sets = of_kind(name, "StatefulSet")
+    manual = [s for s in sets if s["spec"]["updateStrategy"]["type"] == "OnDelete"]
+    quorums = [
+        argument
+        for item in of_kind(name, "Deployment")
+        if is_rollout(item)
+        for argument in item["spec"]["template"]["spec"]["containers"][0]["args"][1:]
+    ]
 
-        assert strategy == ("OnDelete" if is_zone else "RollingUpdate")
+    for item in sets:
+        labels = item["spec"]["selector"]["matchLabels"]
+        has_peers = item["spec"]["replicas"] > 1 or "loki-py/zone" in labels
+        kinds = {"write", "single-binary", "etcd"}
+        is_quorum = has_peers and labels["app.kubernetes.io/component"] in kinds
+        assert (item in manual) == is_quorum
+    if VALUE_SETS[name].get("rbac", {}).get("create", True):
+        names = sorted(each for quorum in quorums for each in quorum.split(","))
+        assert names == sorted(item["metadata"]["name"] for item in manual)
 
 
 def test_the_wal_may_have_a_volume_of_its_own():

@@ -84,6 +84,13 @@ INCONSISTENT_VALUES = {
         "ring": {"zones": ZONES[:2]},
     },
     "names zone-a twice": {**CLUSTER, "ring": {"zones": [*ZONES, ZONES[0]]}},
+    "tenantIsUser needs tenancy": {
+        "loki": {"authEnabled": False},
+        "gateway": {
+            "enabled": True,
+            "basicAuth": {"enabled": True, "existingSecret": "u", "tenantIsUser": True},
+        },
+    },
     "use either it or security.tokens": {
         "gateway": {
             "enabled": True,

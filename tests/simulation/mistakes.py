@@ -3,13 +3,17 @@
 import contextlib
 
 from fakes.memory_store import MemoryStore
+from simulation.administration import compact
+from simulation.deletions import wait_for_overrides
+from simulation.faults import restart_all
 from simulation.nodes import ENDINGS, Node
-from simulation.operations import QUERY_RANGE, all_of, push, use_all_nodes
+from simulation.operations import QUERY_RANGE, all_of, check_query, push, use_all_nodes
 from simulation.platform.scheduler import SCHEDULER
-from simulation.recovery import heal, recover
-from simulation.steps import NODES, NotPossible, Violation, in_cluster, step
+from simulation.recovery import heal, recover, run_compactors
+from simulation.steps import NODES, TENANTS, NotPossible, Violation, in_cluster, step
 from simulation.world import World
 
+from loki_py.datadir.store_record import read_record
 from loki_py.holders.own import REFRESH_NS
 from loki_py.ring.mirror import GRACE_HEARTBEATS
 
@@ -26,10 +30,12 @@ ALONE = {
 }
 
 
-@step(1, share=0.4, fits=in_cluster, node=NODES, how=ENDINGS, seconds=(8, 40, 150))
+@step(1, share=0.4, node=NODES, how=ENDINGS, seconds=(8, 40, 150))
 def use_other_bucket(world, _rng, *, node, how, seconds):
     """Run a node with an empty bucket for a while."""
     chosen = world.member(node)
+    if not (world.setup.is_cluster or _knows_its_bucket(world, chosen)):
+        raise NotPossible
     world.buckets.setdefault("other", MemoryStore())
     with _misconfigured(world, chosen, how, {BUCKET: "other"}):
         world.last(seconds)
@@ -45,7 +51,7 @@ def use_other_bucket(world, _rng, *, node, how, seconds):
     wrong=("store", "address", "setting"),
 )
 def misconfigure(world, rng, *, node, how, wrong):
-    """Give a node a copy of the bucket, a wrong address or no tenancy; check /ring."""
+    """Give a node a copy of the bucket, a wrong address or setting; check /ring."""
     heal(world)
     chosen = world.member(node, "ingester" if wrong == "address" else "")
     if wrong == "store" and world.members("ingester") == [chosen]:
@@ -58,7 +64,7 @@ def misconfigure(world, rng, *, node, how, wrong):
     mistakes = {
         "store": {BUCKET: "copy"},
         "address": {"common.instance_addr": "10.0.9.9"},
-        "setting": {"auth_enabled": "false"},
+        "setting": {"auth_enabled": "false", "tenants_enabled": "true"},
     }
     with _misconfigured(world, chosen, how, mistakes[wrong]):
         period_s = world.config.common.ring.heartbeat_period_ns / 1e9
@@ -129,6 +135,33 @@ def empty_etcd(world, rng, *, node, how):
                     each.disk.erase()
             _start_in_turn(world, rng)
             SCHEDULER.sleep(2)
+
+
+@step(0.5, share=0.3, is_exclusive=True, tenant=TENANTS, how=("reload", *ENDINGS))
+def mistype_retention(world, rng, *, tenant, how):
+    """Set a tenant's retention to minutes for a while; that must change no result."""
+    heal(world)
+    wait_for_overrides(world)
+    run_compactors(world)
+    world.mistyped = tenant
+    world.write_overrides()
+    wait_for_overrides(world)
+    if how != "reload":
+        restart_all(world, rng, how=how)
+        heal(world)
+    compact(world, rng, node=0, closed="true")
+    SCHEDULER.sleep(world.config.compactor.grace_ns / 1e9)
+    compact(world, rng, node=0, closed="true")
+    node = world.serving(rng.choice(NODES), "querier")
+    check_query(world, node, world.tenants[tenant], all_of(world))
+    world.mistyped = ""
+    world.write_overrides()
+    wait_for_overrides(world)
+
+
+def _knows_its_bucket(world: World, node: Node) -> bool:
+    has_record = read_record(world.config_of(node)) is not None
+    return world.setup.store == "bucket" and node.is_ready and has_record
 
 
 @contextlib.contextmanager

@@ -96,7 +96,7 @@ def test_replaying_a_printed_history_gives_the_same_digest_as_its_seed(tmp_path)
 
 def test_failure_is_shrunk_to_a_history_that_fails_only_with_the_defect(tmp_path):
     defect = "--defect", "no-wal-fsync"
-    lines = ["setup seed=1", "set ingester.block_size=2KB"]
+    lines = ["setup seed=4", "set ingester.block_size=2KB"]
     for seed in range(4):
         lines += [f"push node=0 tenant=small lines=3 seed={seed}"]
         lines += ["query node=0 tenant=small kind=everything"]

@@ -53,7 +53,7 @@ THEMES = {
         kinds=(
             "flush", "compact", "lose_index_file", "lose_merged_pack",
             "put_foreign_object", "empty_overrides", "jump_clock", "limit_size",
-            "restart_all", "crash", "lose_flush", "bucket_lies",
+            "restart_all", "crash", "lose_flush", "bucket_lies", "mistype_retention",
         ),
         eager_share=0.5,
         thresholds=KEPT_PACKS,

@@ -66,6 +66,7 @@ class World:
         lost_disks: the nodes that lost a disk since the store was last healthy.
         lost_s: the last time that disk losses exceeded what replication tolerates; None
             if responses have no reason to warn.
+        mistyped: the tenant whose retention is written in minutes by mistake.
         skew_span_ns: the furthest that clocks have been behind and ahead.
         pushes_count: the number of pushes in flight.
         queries_count: the number of queries that were checked.
@@ -90,6 +91,7 @@ class World:
         self.shard_sizes = dict.fromkeys(TENANTS, "auto")
         self.foreign: set[str] = set()
         self.skew_span_ns = 0, 0
+        self.mistyped = ""
         self.resumed_s = self.quiet_s = 0.0
         self.changed = Signal()
         self.background: list[Fiber] = []
@@ -166,7 +168,10 @@ class World:
             own = [each for each in tenant.active(Retention) if each.destroys]
             size_bytes = sum(each.size_bytes for each in tenant.active(SizeLimit))
             retention = own[-1] if own else Retention(since_s=0)
-            return retention.overrides() | {
+            typo = {"retention_period": "1m"} if tenant.name == self.mistyped else {}
+            return {
+                **retention.overrides(),
+                **typo,
                 "retention_bytes": f"{size_bytes}B",
                 "ingestion_tenant_shard_size": self.shard_sizes[tenant.name],
             }

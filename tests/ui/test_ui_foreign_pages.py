@@ -24,7 +24,7 @@ def browser():
         yield browser
 
 
-@pytest.fixture(scope="module", params=["127.0.0.1", "0.0.0.0"])  # noqa: S104
+@pytest.fixture(scope="module", params=["127.0.0.1", "0.0.0.0"])
 def server(request):
     with Server({"server.http_listen_address": request.param}) as server:
         server.settings["server.http_allowed_origins"] = f"[http://{OWN}:{server.port}]"

@@ -16,7 +16,9 @@ environment (--config.expand-env) or from --set. It contains no secrets.
 {{- end -}}
 
 {{- define "loki-py.configWritten" -}}
+{{- if kindIs "bool" .Values.loki.authEnabled }}
 auth_enabled: {{ .Values.loki.authEnabled }}
+{{- end }}
 server:
   http_listen_address: {{ trimAll "[]" .Values.loki.listenAddress | quote }}
   http_listen_port: 3100
@@ -32,7 +34,7 @@ common:
   instance_id: FROM_ENV_POD_NAME
   {{- if include "loki-py.hasEtcd" . }}
   instance_addr: FROM_ENV_POD_IP
-  replication_factor: {{ int .Values.loki.replicationFactor }}
+  replication_factor: {{ include "loki-py.replicationFactor" . }}
   ring:
     {{- include "loki-py.configRing" . | nindent 4 }}
   {{- end }}

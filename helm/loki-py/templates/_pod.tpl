@@ -214,11 +214,26 @@ volumeMounts:
 
 {{/*
 Whether pods query Kubernetes at shutdown to detect a scale-down: "true" or nothing.
-Takes root, component. `rbac` may be missing after `helm upgrade --reuse-values`.
+Takes root, component.
 */}}
 {{- define "loki-py.readsOwnScale" -}}
-{{- $isAllowed := dig "create" true (default dict .root.Values.rbac) -}}
-{{- if and $isAllowed (include "loki-py.takesPushes" .) (include "loki-py.hasEtcd" .root) -}}true{{- end -}}
+{{- if and (include "loki-py.createsRoles" .root) (include "loki-py.takesPushes" .) (include "loki-py.hasEtcd" .root) -}}true{{- end -}}
+{{- end -}}
+
+{{/* "true" or nothing. `rbac` may be missing after `helm upgrade --reuse-values`. */}}
+{{- define "loki-py.createsRoles" -}}
+{{- if dig "create" true (default dict .Values.rbac) -}}true{{- end -}}
+{{- end -}}
+
+{{/* The volume with a pod's credentials for the Kubernetes API. */}}
+{{- define "loki-py.apiVolume" -}}
+- name: kubernetes-api
+  projected:
+    defaultMode: 0440
+    sources:
+      - serviceAccountToken: {path: token}
+      - configMap: {name: kube-root-ca.crt, items: [{key: ca.crt, path: ca.crt}]}
+      - downwardAPI: {items: [{path: namespace, fieldRef: {fieldPath: metadata.namespace}}]}
 {{- end -}}
 
 {{- define "loki-py.volumes" -}}
@@ -242,13 +257,7 @@ Takes root, component. `rbac` may be missing after `helm upgrade --reuse-values`
 {{- end }}
 {{- end }}
 {{- if include "loki-py.readsOwnScale" . }}
-- name: kubernetes-api
-  projected:
-    defaultMode: 0440
-    sources:
-      - serviceAccountToken: {path: token}
-      - configMap: {name: kube-root-ca.crt, items: [{key: ca.crt, path: ca.crt}]}
-      - downwardAPI: {items: [{path: namespace, fieldRef: {fieldPath: metadata.namespace}}]}
+{{ include "loki-py.apiVolume" . }}
 {{- end }}
 {{- if include "loki-py.hasGcsSecret" .root }}
 - name: gcs

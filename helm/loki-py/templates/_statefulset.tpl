@@ -15,15 +15,9 @@ metadata:
 spec:
   replicas: {{ int .values.replicas }}
   serviceName: {{ $name }}-headless
-  # Start all pods at once after an outage; upgrades still replace them one by one.
+  # Start all pods at once after an outage.
   podManagementPolicy: Parallel
-  {{- if .zone }}
-  # StatefulSets roll independently: a rolling update would stop one pod in every zone
-  # at the same time, which may be all replicas of a stream.
-  updateStrategy: {type: OnDelete}
-  {{- else }}
-  updateStrategy: {type: RollingUpdate}
-  {{- end }}
+  {{- include "loki-py.updateStrategy" . | nindent 2 }}
   minReadySeconds: 10
   selector:
     matchLabels:

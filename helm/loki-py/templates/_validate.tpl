@@ -1,17 +1,10 @@
 {{/* Rejects combinations of values that match the schema but cannot work. */}}
 
 {{- define "loki-py.validate" -}}
-{{- $ingesters := .Values.write -}}
-{{- if eq .Values.deploymentMode "SingleBinary" -}}
-{{- $ingesters = .Values.singleBinary -}}
-{{- end -}}
 {{- $zones := len .Values.ring.zones -}}
-{{- $count := int $ingesters.replicas -}}
-{{- if $zones -}}
-{{- $count = mul $zones $count | int -}}
-{{- end -}}
+{{- $count := (include "loki-py.writers" . | fromJson).count | int -}}
 {{- $isCluster := or (eq .Values.deploymentMode "SimpleScalable") (gt $count 1) -}}
-{{- $factor := int .Values.loki.replicationFactor -}}
+{{- $factor := include "loki-py.replicationFactor" . | int -}}
 {{- if and $isCluster (eq .Values.storage.type "filesystem") -}}
 {{- fail "multiple processes need a shared bucket: set storage.type to s3, azure or gcs" -}}
 {{- end -}}
@@ -56,6 +49,13 @@
 {{- end -}}
 {{- if and .Values.gateway.enabled .Values.gateway.basicAuth.enabled (not .Values.gateway.basicAuth.existingSecret) -}}
 {{- fail "gateway.basicAuth.enabled needs gateway.basicAuth.existingSecret" -}}
+{{- end -}}
+{{- if and .Values.gateway.enabled .Values.gateway.basicAuth.enabled .Values.gateway.basicAuth.tenantIsUser -}}
+{{- $config := mergeOverwrite (include "loki-py.configWritten" . | fromYaml) .Values.loki.config -}}
+{{- $isOff := eq (toString (dig "tenants_enabled" (dig "auth_enabled" "auto" $config) $config)) "false" -}}
+{{- if and $isOff (not $config.auth_enabled) -}}
+{{- fail "gateway.basicAuth.tenantIsUser needs tenancy, or all users share their lines: set loki.authEnabled to true" -}}
+{{- end -}}
 {{- end -}}
 {{- with .Values.etcd.external -}}
 {{- if and .tls.enabled (not .tls.existingSecret) -}}

@@ -15,7 +15,7 @@ spec:
   serviceName: {{ $name }}-headless
   # Members wait for each other: none is ready before a majority runs.
   podManagementPolicy: Parallel
-  updateStrategy: {type: RollingUpdate}
+  {{- include "loki-py.updateStrategy" $part | nindent 2 }}
   selector:
     matchLabels:
       {{- include "loki-py.selectorLabels" $part | nindent 6 }}

@@ -18,8 +18,8 @@ from loki_py.errors import AccessDenied, TenantInvalid
 from loki_py.model.label_policy import UNRESTRICTED, LabelPolicy, Restrictions
 
 _WITHOUT_TENANCY = (
-    ", which has all logs while tenancy is off. Set auth_enabled: true or "
-    "tenants_enabled: true, or give the token this tenant"
+    ", which has all logs while tenancy is off. Start with --tenants "
+    "(tenants_enabled: true), or give the token this tenant"
 )
 
 

@@ -1,10 +1,12 @@
 """Read the tenant from `X-Scope-OrgID`, by Loki's rules."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import TypeAlias
+from typing import Protocol, TypeAlias
 
-from loki_py.errors import TenantInvalid, ValidationFailed
+from loki_py.errors import NotReady, TenantInvalid, Unavailable, ValidationFailed
+from loki_py.model.problems import Kind
+from loki_py.model.tenancy import Mode, TenancyRecord
 from loki_py.model.tenants import check_tenant
 
 RawHeaders: TypeAlias = Iterable[tuple[bytes, bytes]]
@@ -13,8 +15,8 @@ RawHeaders: TypeAlias = Iterable[tuple[bytes, bytes]]
 TENANTS_CACHED_MAX = 10_000
 """The maximum number of validated tenant names that are cached."""
 
-IGNORED_BYTES_MAX = 1_024
-"""How much of an ignored header is searched for names."""
+SHARED_BYTES_MAX = 1_024
+"""How much of the header a shared store searches for names."""
 
 SEPARATOR = "|"
 """Separates several tenants in a header."""
@@ -64,31 +66,77 @@ def parse_tenant(header: str) -> str:
     return tenants[0]
 
 
+class TenancyKeeper(Protocol):
+    """Knows the store's tenants, and keeps its record."""
+
+    async def adopt(self, name: str) -> TenancyRecord | None:
+        """Give a shared store its name, unless it has one; return its record."""
+
+    def note_refused(self, name: str) -> None:
+        """Report that a shared store has refused a second name."""
+
+    async def others_have_lines(self) -> bool:
+        """Return whether a tenant besides `no_auth_tenant` is known to have lines."""
+
+
 @dataclass(slots=True)
 class Tenancy:
     """How requests name their tenant.
 
     Attributes:
-        enabled: if false, the header is ignored.
+        enabled: if false, every request belongs to `no_auth_tenant`.
         accepts_several: whether queries may name several tenants, as `a|b`.
-        is_optional: whether a request without the header belongs to `no_auth_tenant`.
-        on_ignored: is called with each name in an ignored header.
+        is_required: whether a request must name its tenant.
+        record: the store's mode; None until it is known.
+        keeper: None if the mode is fixed.
     """
 
     enabled: bool
     no_auth_tenant: str = "fake"
     accepts_several: bool = False
-    is_optional: bool = False
-    on_ignored: Callable[[str], None] = lambda _: None
+    is_required: bool = True
+    record: TenancyRecord | None = None
+    keeper: TenancyKeeper | None = None
     _known: set[str] = field(default_factory=set)
 
-    def note_ignored(self, headers: RawHeaders) -> None:
-        """Report the tenants that an admitted request names while tenancy is off."""
-        for key, value in headers:
-            if key == b"x-scope-orgid":
-                header = value[:IGNORED_BYTES_MAX].decode(errors="replace")
-                for name in _names_in(header):
-                    self.on_ignored(name)
+    @property
+    def is_optional(self) -> bool:
+        """Whether tenants are separate, and the header may be left out."""
+        return self.enabled and not self.is_required
+
+    @property
+    def is_unknown(self) -> bool:
+        return self.keeper is not None and self.record is None
+
+    def follow(self, record: TenancyRecord | None) -> None:
+        self.record = record
+        self.enabled = record is not None and record.mode is Mode.SEPARATE
+
+    async def check_shared(self, headers: RawHeaders, *, is_push: bool) -> None:
+        """Refuse a request that would bring a second tenant into a shared store.
+
+        Raises: TenantInvalid; Unavailable for a push, so that its agent keeps it.
+        """
+        if not (self.keeper and self.record and self.record.mode is Mode.SHARED):
+            return
+        values = (value for key, value in headers if key == b"x-scope-orgid")
+        header = b"|".join(values)[:SHARED_BYTES_MAX].decode(errors="replace")
+        names = sorted({*_names_in(header)} - {"", self.no_auth_tenant})
+        if names and not self.record.name:
+            self.follow(await self.keeper.adopt(names[0]))
+        if not (record := self.record) or record.mode is not Mode.SHARED:
+            raise NotReady("the store's tenancy has just changed; try again")
+        if second := next((name for name in names if name != record.name), ""):
+            self.keeper.note_refused(second)
+            reason = f"{self.sharing(second)}. {Kind.TENANTS_MIXED.remedy}"
+            raise Unavailable(reason) if is_push else TenantInvalid(reason, status=403)
+
+    def sharing(self, second_name: str) -> str:
+        """Return why a name is refused."""
+        return (
+            f"{second_name!r} is refused, because all lines of this store belong to "
+            "one tenant, for which clients already use another name"
+        )
 
     def tenant_of(self, header: str, *, several: bool = False) -> str:
         """Return the tenant that a header names; "" stands for no header.

@@ -133,11 +133,15 @@ async def views(request: LokiRequest, store: Lake, tenant: str) -> EncodedRespon
     return json_response({"identifiers": []})
 
 
-@refusals.api_route("/{path:path}", methods=["GET", "POST", "DELETE"])
-async def refuse(request: LokiRequest, path: str) -> EncodedResponse:
+@router.get("/{path:path}")
+async def unknown(path: str) -> EncodedResponse:
+    """Anything else does not exist."""
+    return _error(404, "NoSuchViewException", f"the catalog has no {path}")
+
+
+@refusals.api_route("/{path:path}", methods=["POST", "DELETE"])
+async def refuse(path: str) -> EncodedResponse:  # noqa: ARG001  # the route names it
     """Refuse every change."""
-    if request.method == "GET":
-        return _error(404, "NoSuchViewException", f"the catalog has no {path}")
     message = (
         "the catalog is read-only; push and delete lines through the API of loki_py"
     )

@@ -105,7 +105,7 @@ async def query_range(
 ) -> EncodedResponse:
     """Lines, or the points of a metric query, in a time range."""
     check_accepted(request)
-    return await _response_of(await queries.query_range(tenant, params))
+    return await _response_of(request, await queries.query_range(tenant, params))
 
 
 @router.api_route(
@@ -137,7 +137,7 @@ async def query_once(
         explain=explain,
     )
     request.times_ns = params.time_ns, params.time_ns
-    return await _response_of(await queries.query(tenant, params))
+    return await _response_of(request, await queries.query(tenant, params))
 
 
 @router.api_route("/api/prom/query", methods=GET_POST)
@@ -172,8 +172,10 @@ async def format_query(_tenant: Tenants, query: LogQl = "") -> EncodedResponse:
     return json_response({"status": "success", "data": printed})
 
 
-async def _response_of(found: QueryResponse) -> EncodedResponse:
+async def _response_of(request: LokiRequest, found: QueryResponse) -> EncodedResponse:
     warnings = tuple(dict.fromkeys((*found.result.warnings, *found.warnings)))
+    if not found.cost.rows_returned:
+        warnings += await request.context.hints_on_empty(request.scope["headers"])
     stats, data = stats_of(found.cost), found.result.data
     read = found.cost.read
     stats["cache"]["result"] |= {

@@ -73,7 +73,8 @@ class ApiServer:
         return any(route.path_regex.match(path) for route in self.routes)
 
     def may_be_linked(self, path: str) -> bool:
-        return all(route.is_safe for route in self._routes_at(path))
+        routes = (route for route in self._routes_at(path) if "GET" in route.methods)
+        return all(route.is_safe for route in routes)
 
     def _routes_at(self, path: str) -> list[LokiRoute]:
         return [route for route in self.routes if route.path_regex.match(path)]

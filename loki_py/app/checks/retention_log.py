@@ -4,10 +4,10 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from loki_py.base.runtime.logs import logger_of
-from loki_py.base.time_units import DAY_NS
 from loki_py.config.limits import RETENTION_LIMITS, Limits
 from loki_py.config.schema import Config
 from loki_py.config.units import print_bytes, print_duration
+from loki_py.deletion.retention import is_brief
 
 TENANTS_MAX = 20
 """The maximum number of tenants whose retention is logged individually."""
@@ -37,10 +37,7 @@ def log_retention(config: Config, tenants: Mapping[str, Limits]) -> None:
     for section, limits in list(own.items())[:TENANTS_MAX]:
         log.info("retention enabled", section=section, **_described(limits))
     for section, limits in sections.items():
-        if (
-            "retention_period" in limits.given
-            and 0 < limits.retention_period_ns < DAY_NS
-        ):
+        if "retention_period" in limits.given and is_brief(limits.retention_period_ns):
             log.warning(
                 "retention period is below a day; m means minutes, not months",
                 key=f"{section}.retention_period",

@@ -62,6 +62,7 @@ class SelfCheck:
     reason_not_ready: ReadinessCheck
     reload_errors: Mapping[str, str]
     cluster_status: Callable[[], ClusterStatus]
+    tenancy_problem: Callable[[], str]
     probes: dict[str, Probe] = field(init=False)
     _disks: tuple[DiskUsage, ...] = ()
 
@@ -125,7 +126,7 @@ class SelfCheck:
         texts = (f"{each.path} is {each.used_ratio:.0%} full" for each in full)
         if not (self.ingester and self.ingester.disk_error):
             yield Kind.DISK_NEARLY_FULL, ", ".join(texts)
-        yield Kind.TENANTS_MIXED, self.base.ignored_tenants.problem()
+        yield Kind.TENANTS_MIXED, self.tenancy_problem()
         if self.base.workers is not None:
             yield Kind.WORKER_ENDED, self.base.workers.problem()
         elif (load := self.base.loop_lag.load).is_bound_by_loop and self._has_room():
@@ -162,6 +163,8 @@ class SelfCheck:
             return
         yield Kind.COMPACTION_FAILS, compactor.progress.failure
         yield Kind.DELETION_HELD, "; ".join(compactor.hold_reasons())
+        yield Kind.EXPIRY_WAITS, compactor.tools.policy.holds.waiting_expiry()
+        yield Kind.RETENTION_SHORTENED, "; ".join(compactor.shortenings())
         if objects := compactor.set_aside():
             yield Kind.OBJECTS_SET_ASIDE, f"{len(objects)}, such as {objects[0][2]}"
         if (age_ns := self._age_ns(compactor.progress.began_ns) or 0) > ROUND_NS_MAX:
@@ -193,8 +196,11 @@ class SelfCheck:
                 f"{folder} was removed, emptied or unmounted. Bring it back, or "
                 "restore a backup"
             )
-        if isinstance(store, CheckedStore):  # a wrong store is a misconfiguration
+        assert isinstance(store, CheckedStore)
+        if config.is_clustered:  # there, a wrong store is a misconfiguration
             store = store.unchecked
+        else:
+            store.check_directory()
         with suppress(ObjectNotFound):
             store.get(PROBED_KEY)
         self.base.store.watched.repeat_failed_read()

@@ -8,16 +8,18 @@ from importlib.metadata import version as version_of
 from weakref import WeakValueDictionary
 
 from loki_py.api.auth.audit import AuditLog
+from loki_py.api.auth.tenants import TenancyKeeper
 from loki_py.api.context import Process
 from loki_py.api.front import Front
 from loki_py.app.base import Base
 from loki_py.app.children.worker_settings import threads_count_of
 from loki_py.app.credentials import Credentials
+from loki_py.app.deletion import RecordedRetentions
 from loki_py.app.ingester import Ingesters
 from loki_py.app.security import Security
 from loki_py.base.runtime.logs import LogLevel
 from loki_py.base.runtime.scheduler import FairSemaphore
-from loki_py.cluster.proofs.ignored_tenants import IgnoredTenants
+from loki_py.deletion.active import AcceptedRetentions
 from loki_py.distributor.rate_limits import Rates
 from loki_py.distributor.refusal_log import RefusalLog
 from loki_py.querier.tail.service import TailSlots
@@ -49,11 +51,10 @@ def with_pool(base: Base) -> Base:
 
 def mirror_settings(base: Base, log_level: LogLevel) -> None:
     """Add what can change while the store runs; `security` adds tokens and keys."""
-    mirror, ignored = base.mirror, base.ignored_tenants
+    mirror, tenancy = base.mirror, base.tenancy
     mirror.add_files("overrides", base.overrides)
     mirror.add("log level", lambda: log_level.name, log_level.set)
-    use = partial(setattr, ignored, "reported")
-    mirror.add("ignored tenants", lambda: ignored.reported.union(ignored.own), use)
+    mirror.add("tenancy", lambda: tenancy.record, tenancy.follow)
 
 
 def serve_workers(
@@ -63,6 +64,7 @@ def serve_workers(
     pool, labels = base.workers, LabelCache()
     assert pool is not None
     reads = _read_calls_of(base, pool, ingesters)
+    retentions = RecordedRetentions(base, ingesters.cluster)
 
     def queriers() -> list[str]:
         shards = ingesters.shards if process.lifecycle.is_running else None
@@ -83,7 +85,8 @@ def serve_workers(
         link.serve(FairSemaphore, ingesters.executor.slots)
         link.serve(TailSlots, ingesters.tail_slots)
         link.serve(RefusalLog, base.refusals)
-        link.serve(IgnoredTenants, base.ignored_tenants)
+        link.serve(TenancyKeeper, base.tenancy.keeper)
+        link.serve(AcceptedRetentions, retentions)
         link.serve(AuditLog, security.api.audit)
         link.serve(Credentials, security.credentials)
         link.serve(PushCalls, PushCalls(link, ingesters.sink, labels))

@@ -5,12 +5,14 @@
 
 import asyncio
 from collections.abc import Mapping
+from dataclasses import replace
 from functools import partial
 from importlib.metadata import version as version_of
 from pathlib import Path
 
 from starlette.types import ASGIApp
 
+from loki_py.api.auth.tenants import TenancyKeeper
 from loki_py.api.backends import Backends
 from loki_py.api.context import ApiContext, Process
 from loki_py.api.front import Front
@@ -26,6 +28,7 @@ from loki_py.app.ingester import Ingesters, query_resources_of
 from loki_py.app.querier import ReadPath, querier_component
 from loki_py.app.security import security_of, sites_of
 from loki_py.app.stores import store_of
+from loki_py.app.tenancy import tenancy_for
 from loki_py.base.runtime.lifecycle import Lifecycle
 from loki_py.base.runtime.logs import LogLevel
 from loki_py.base.runtime.loop_lag import LoopLag
@@ -33,7 +36,6 @@ from loki_py.base.runtime.metrics import log_events_of, new_registry
 from loki_py.base.runtime.mirror import Mirror
 from loki_py.base.runtime.supervisor import Supervisor
 from loki_py.base.runtime.tasks import Tasks, supervise
-from loki_py.cluster.proofs.ignored_tenants import IgnoredTenants
 from loki_py.distributor.rate_limits import Rates
 from loki_py.distributor.refusal_log import RefusalLog
 from loki_py.errors import ConfigInvalid
@@ -213,9 +215,7 @@ def _base_of(setup: Setup, main: Link, environment: Environment) -> Base:
         overrides=overrides_of(config, registry),
         store=store_of(config, environment, registry, check_in_main=check_in_main),
         refusals=main.proxy(RefusalLog),
-        ignored_tenants=IgnoredTenants(
-            config.no_auth_tenant, forward=main.proxy(IgnoredTenants).note
-        ),
+        tenancy=replace(tenancy_for(config), keeper=main.proxy(TenancyKeeper)),
         loop_lag=LoopLag(registry),
         mirror=Mirror(dict(setup.mirrored)),
         quotas=QuotaTable(setup.quotas).quotas_of(setup.number),

@@ -5,12 +5,14 @@ Each part gets all that it needs as arguments, from parts that were constructed 
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 
 from loki_py.app.base import Base
+from loki_py.app.kubernetes.scale import is_scaled_away
 from loki_py.app.member.membership import IngesterMembership
-from loki_py.app.member.proofs import Proofs, proofs_of
+from loki_py.app.member.proofs import Proofs, proofs_of, security_proof_of
+from loki_py.app.member.replication import DefaultFactor
 from loki_py.app.member.ring_ingester import (
     NewIngester,
     RingIngester,
@@ -20,7 +22,7 @@ from loki_py.app.member.ring_ingester import (
 from loki_py.app.member.rings import ProcessRings, rings_of
 from loki_py.app.member.routing import Routing, load_exchange_of, routing_of
 from loki_py.app.member.settings import index_lag_ns
-from loki_py.app.member.stateful_set import is_scaled_away
+from loki_py.app.member.shared_formats import TENANCY
 from loki_py.base.runtime.lifecycle import Hooks, ReadinessCheck, Service
 from loki_py.base.time_units import NS_PER_S
 from loki_py.cluster.loads.exchange import LoadExchange
@@ -32,6 +34,7 @@ from loki_py.cluster.status.ring_status import ClusterStatus
 from loki_py.cluster.transport.grpc_client import CallerIdentity
 from loki_py.cluster.transport.network import Network
 from loki_py.cluster.transport.pool import IngesterPool
+from loki_py.datadir.store_record import mark_to_expect
 from loki_py.distributor.replicated import ReplicatedSink
 from loki_py.holders.claims.cleaner import ClaimWithdrawal
 from loki_py.holders.claims.reader import ClaimReader
@@ -68,6 +71,7 @@ class Cluster:
     pool: IngesterPool
     querier_pool: IngesterPool
     routing: Routing
+    default_factor: DefaultFactor
     loads: LoadExchange
     proofs: Proofs
     claims: ClaimReader
@@ -79,6 +83,15 @@ class Cluster:
 
     def status(self) -> ClusterStatus:
         return self.proofs.status.status()
+
+    def has_earlier_ingesters(self) -> bool:
+        """Return whether a holder runs a release that records no tenancy."""
+        ring = self.rings.ingesters
+        entries = (
+            *ring.ring.instances.values(),
+            *(e.entry for e in ring.holders.values()),
+        )
+        return any(TENANCY not in each.reads for each in entries)
 
     def ask(
         self, ingester: InstanceDesc, method: str, request: object, kind: type[Header]
@@ -101,11 +114,17 @@ class Cluster:
                 is_scaled_away, stateful_set, self.base.instance_id
             )
 
+    def first_check(self) -> str | None:
+        """Return why the start is waiting, or why the store must not be used."""
+        return self.default_factor.waiting or self.proofs.store.reason_not_ready()
+
     def checks(self) -> list[ReadinessCheck]:
         checks: list[ReadinessCheck] = [
             self.rings.ingesters.reason_not_ready,
             self.rings.heartbeats.reason_not_ready,
         ]
+        if self.base.config.security.enabled:
+            checks.append(self.proofs.reporter.security.reason_not_ready)
         if self.membership is not None:
             checks.append(self.membership.reason_not_ready)
             checks.append(self.proofs.reporter.reason_not_ready)
@@ -116,6 +135,7 @@ class Cluster:
         rings, proofs = self.rings, self.proofs
         services: dict[str, Service] = {
             "kv": Hooks(self._open_disk, rings.kv.close),
+            "replication-factor": self.default_factor,
             "heartbeats": rings.heartbeats,
             "kv-compaction": KvCompaction(rings.kv, rings.heartbeats),
             "ring": rings.ingesters,
@@ -153,7 +173,12 @@ class Cluster:
     async def _open_disk(self) -> None:
         if self.own is not None:
             await self.own.holder.open_disk()
-            self.proofs.store.note_disk(self.own.holder.history.stored.store_mark)
+            mark_key = self.own.holder.history.stored.store_mark
+            if not mark_key:  # the disk may be that of a single process
+                store = self.base.store.watched
+                mark = await asyncio.to_thread(mark_to_expect, self.base.config, store)
+                mark_key = mark.key if mark else ""
+            self.proofs.store.note_disk(mark_key)
 
 
 def cluster_of(base: Base, new_ingester: NewIngester) -> Cluster:
@@ -164,9 +189,11 @@ def cluster_of(base: Base, new_ingester: NewIngester) -> Cluster:
     new_pool = partial(
         IngesterPool, config.ingester_client, network=network, clock=base.clock
     )
-    pool = new_pool(caller=CallerIdentity(placement, ring.stamp))
+    security = security_proof_of(base)
+    caller = CallerIdentity(placement, key=lambda: security.key)
+    pool = new_pool(caller=replace(caller, stamp=ring.stamp))
     routing = routing_of(base, rings)
-    proofs = proofs_of(base, rings, pool)
+    proofs = proofs_of(base, rings, pool, security)
     own = None
     if "ingester" in base.roles:
         own = ring_ingester_of(base, routing, proofs.store, new_ingester)
@@ -195,8 +222,9 @@ def cluster_of(base: Base, new_ingester: NewIngester) -> Cluster:
         network=network,
         rings=rings,
         pool=pool,
-        querier_pool=new_pool(caller=CallerIdentity(placement)),
+        querier_pool=new_pool(caller=caller),
         routing=routing,
+        default_factor=DefaultFactor(config, rings.kv, ring.settings),
         loads=load_exchange_of(base, routing, pool, own.ingester if own else None),
         proofs=proofs,
         claims=claims,

@@ -1,6 +1,7 @@
 """Construct the checks of a member's store, addresses and settings, and its status."""
 
 from dataclasses import dataclass
+from pathlib import Path
 
 from loki_py.app.base import Base
 from loki_py.app.member.rings import ProcessRings
@@ -12,6 +13,8 @@ from loki_py.cluster.proofs.store import StoreProof
 from loki_py.cluster.status.rings import RingsStatus
 from loki_py.cluster.transport.pool import IngesterPool
 from loki_py.storage.identity import CheckedStore
+
+KEY_COPY_NAME = "member-key"
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,7 +30,18 @@ class Proofs:
     status: RingsStatus
 
 
-def proofs_of(base: Base, rings: ProcessRings, pool: IngesterPool) -> Proofs:
+def security_proof_of(base: Base) -> SecurityProof:
+    return SecurityProof(
+        base.store.store,
+        base.security_digests,
+        may_write="ingester" in base.roles,
+        copy=Path(base.config.common.path_prefix, KEY_COPY_NAME),
+    )
+
+
+def proofs_of(
+    base: Base, rings: ProcessRings, pool: IngesterPool, security: SecurityProof
+) -> Proofs:
     store, has_ingester = base.store.store, "ingester" in base.roles
     assert isinstance(store, CheckedStore)
     store_proof = StoreProof(
@@ -47,11 +61,10 @@ def proofs_of(base: Base, rings: ProcessRings, pool: IngesterPool) -> Proofs:
         own=rings.processes.lifecycler,
         clock=base.clock,
         ingester_id=base.instance_id if has_ingester else "",
-        settings=shared_settings(base.config, base.roles),
+        settings=lambda: shared_settings(base.config, base.roles, base.tenancy.record),
         store=store_proof,
         probes=probes,
-        ignored_tenants=base.ignored_tenants,
-        security=SecurityProof(store, base.security_digests, has_ingester),
+        security=security,
     )
     status = RingsStatus(
         ingesters=rings.ingesters,

@@ -9,6 +9,7 @@ from loki_py.app.base import Base
 from loki_py.app.member.cluster import Cluster
 from loki_py.app.member.membership import QuerierMembership
 from loki_py.base.runtime.lifecycle import Service
+from loki_py.cluster.proofs import reports
 from loki_py.cluster.proofs.reporter import Reporter
 from loki_py.cluster.transport.dispatch import Calls
 from loki_py.cluster.transport.grpc_server import GrpcServer
@@ -52,6 +53,7 @@ def serving_of(
             ring=rings.ingesters,
             holder=own.holder if own else None,
             reporter=cluster.proofs.reporter,
+            needs_proof=base.config.security.enabled,
         ),
         other_handlers=PushHandlers(pushes, calls_max=pushes_max).handlers,
     )
@@ -83,10 +85,18 @@ class _ThisCallee:
     ring: HolderRing
     holder: OwnHolder | None
     reporter: Reporter
+    needs_proof: bool
 
     @property
     def identity(self) -> str:
         return identity_of(self.own.cluster_id, self.instance_id, self.own.disk_id)
+
+    def is_from_member(self, proof: str) -> bool:
+        if not self.needs_proof or self.reporter.security.is_valid(
+            proof, self.identity
+        ):
+            return True
+        return reports.some_cannot_prove(self.reporter.processes.writable())
 
     def is_outdated(self, stamp: str) -> bool:
         return self.ring.is_outdated(stamp)

@@ -8,9 +8,11 @@ from pathlib import Path
 
 from loki_py.app.machine import is_local_folder
 from loki_py.base.time_units import MINUTE_NS, NS_PER_S
+from loki_py.cluster.proofs.reports import TOKENS_KEY
 from loki_py.cluster.transport.grpc_names import host_port
 from loki_py.config.schema import Config
 from loki_py.errors import ConfigInvalid
+from loki_py.model.tenancy import Mode, TenancyRecord
 from loki_py.querier.sources.index import INDEX_REFRESH_NS
 
 INDEX_MARGIN_NS = 5 * NS_PER_S
@@ -73,17 +75,23 @@ def disk_folders_of(config: Config) -> tuple[Path, Path]:
     return Path(config.wal_directory), Path(config.block_directory)
 
 
-def shared_settings(config: Config, roles: Collection[str]) -> dict[str, str]:
-    """Return the settings that must be equal in all processes that use them, by key."""
+def shared_settings(
+    config: Config, roles: Collection[str], tenancy: TenancyRecord | None
+) -> dict[str, str]:
+    """Return the settings that must be equal in all processes that use them, by key.
+
+    Args:
+        tenancy: the mode in force, if it is known.
+    """
     found: dict[str, object] = {
         "common.replication_factor": config.common.replication_factor,
         "common.ring.zone_awareness_enabled": config.common.ring.zone_awareness_enabled,
-        "security.enabled": config.security.enabled,  # every process has admin routes
+        TOKENS_KEY: config.security.enabled,  # every process has admin routes
     }
-    if "distributor" in roles or "querier" in roles:
+    if tenancy and ("distributor" in roles or "querier" in roles):
         found["auth_enabled"] = config.auth_enabled
         if not config.auth_enabled:
-            found["tenants_enabled"] = config.tenants_enabled
+            found["tenants_enabled"] = tenancy.mode is Mode.SEPARATE
             found["no_auth_tenant"] = config.no_auth_tenant
     if "querier" in roles or "ruler" in roles:
         found["lbac.enabled"] = config.lbac.enabled  # the others would show everything

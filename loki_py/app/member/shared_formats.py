@@ -10,16 +10,20 @@ had in the previous release, which a test enforces, unless it never reads them.
 from collections.abc import Mapping
 
 from loki_py.chunks.pack import format as pack_format
+from loki_py.cluster.proofs.reports import MEMBER_PROOFS
 from loki_py.cluster.protocols import CALLS
 from loki_py.cluster.transport import grpc_names
 from loki_py.deletion import requests
 from loki_py.holders.claims import desc as claims
 from loki_py.index import files
+from loki_py.model import tenancy
 from loki_py.ring import encoding
 from loki_py.ruler import alert_store
 from loki_py.ruler import store as rule_store
 from loki_py.storage import identity
 from loki_py.wire import messages
+
+TENANCY = "tenancy"
 
 READS: Mapping[str, int] = {
     CALLS: grpc_names.CALLS_VERSION,
@@ -27,11 +31,13 @@ READS: Mapping[str, int] = {
     "claims": claims.VERSION,
     "deletes": requests.VERSION,
     "index": files.FORMAT_VERSION,
+    MEMBER_PROOFS: 1,
     "messages": messages.VERSION,
     "packs": pack_format.FORMAT_VERSION,
     "ring": encoding.VERSION,
     "rules": rule_store.VERSION,
     "store-marks": identity.VERSION,
+    TENANCY: tenancy.VERSION,
 }
 
 READS_MIN: Mapping[str, int] = {CALLS: grpc_names.CALLS_VERSION_MIN}

@@ -4,6 +4,7 @@ Owns one task, and the probes.
 """
 
 import asyncio
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from ipaddress import ip_address
@@ -14,7 +15,6 @@ from loki_py.base.runtime.tasks import TaskService
 from loki_py.base.time_units import MINUTE_NS, NS_PER_S
 from loki_py.cluster.proofs import reports
 from loki_py.cluster.proofs.addresses import PROBE_S_MAX, AddressProbes
-from loki_py.cluster.proofs.ignored_tenants import IgnoredTenants
 from loki_py.cluster.proofs.reports import Misconfiguration
 from loki_py.cluster.proofs.security import SecurityProof
 from loki_py.cluster.proofs.store import StoreProof
@@ -39,7 +39,7 @@ class Reporter(TaskService):
     Attributes:
         processes, own: the ring of all processes, and our entry in it.
         ingester_id: the id of our ingester; empty without one.
-        settings: see `Report.settings`.
+        settings: returns `Report.settings`.
         probes: None if this process calls no ingesters, and so may be unable to.
     """
 
@@ -48,10 +48,9 @@ class Reporter(TaskService):
     own: Lifecycler
     clock: Clock
     ingester_id: str
-    settings: dict[str, str]
+    settings: Callable[[], dict[str, str]]
     store: StoreProof
     probes: AddressProbes | None
-    ignored_tenants: IgnoredTenants
     security: SecurityProof
     _differing_since_ns: dict[str, int] = field(default_factory=dict)  # by setting
     _overdue: tuple[Misconfiguration, ...] = ()
@@ -103,16 +102,13 @@ class Reporter(TaskService):
             self._listening_ns = None
         elif self._listening_ns is None:
             self._listening_ns = now_ns
-        if self.probes is not None:
+        may_call = self.security.key or not self.security.digests
+        if self.probes is not None and may_call:
             self.probes.start_due([*serving.values()], now_ns=now_ns)
         # Once we serve, a newcomer that cannot call us must not end our readiness.
         if self._listening_ns is not None and not self.reason_not_ready():
             self._is_address_settled = True
         self._publish()
-        running = reports.reporting(self.processes.writable())
-        self.ignored_tenants.reported = frozenset(
-            name for each in running for name in each.report.ignored_tenants
-        )
         self._compare_security(now_ns)
         found = self.misconfigurations()
         self.ring.warnings = reports.warnings_of(found)
@@ -151,12 +147,11 @@ class Reporter(TaskService):
 
     def _publish(self) -> None:
         report = Report(
-            self.settings,
+            self.settings(),
             probes=bool(self.probes),
             failed_probes=self.probes.failures() if self.probes else (),
             store_refusal=self.store.reason_not_ready() or "",
             foreign_mark=self.store.foreign_mark,
-            ignored_tenants=self.ignored_tenants.own,
             security=self.security.published(),
         )
         self.own.publish(report)

@@ -15,6 +15,11 @@ from loki_py.ring.desc import InstanceDesc, Report
 TENANCY_KEYS = ("auth_enabled", "tenants_enabled", "no_auth_tenant")
 """If these differ, a query may read another tenant than the one that a push wrote."""
 
+TOKENS_KEY = "security.enabled"
+
+MEMBER_PROOFS = "member-proofs"
+"""In `InstanceDesc.reads`, if the process proves its calls while tokens are on."""
+
 
 class Misconfiguration(msgspec.Struct, frozen=True):
     """A failed check.
@@ -69,7 +74,7 @@ def corrected_by(own: InstanceDesc, processes: Sequence[InstanceDesc]) -> set[st
         and (
             report.store_refusal
             or report.foreign_mark
-            or any(settings.get(k, v) != v for k, v in _settings_of(report).items())
+            or any(settings.get(k, v) != v for k, v in report.settings.items())
         )
     }
 
@@ -80,6 +85,14 @@ def older_writers_count(processes: Sequence[InstanceDesc], own: InstanceDesc) ->
         bool(desc.disk_id) and not report.store_refusal
         for _, desc, report in reporting(processes)
         if desc.started_ns < own.started_ns
+    )
+
+
+def some_cannot_prove(processes: Sequence[InstanceDesc]) -> bool:
+    """Return whether a member calls without a proof, as during a rollout."""
+    return any(
+        MEMBER_PROOFS not in desc.reads or report.settings.get(TOKENS_KEY) != "true"
+        for _, desc, report in reporting(processes)
     )
 
 
@@ -168,15 +181,8 @@ def _addresses(
         )
 
 
-def _settings_of(report: Report) -> Mapping[str, str]:
-    """Return the reported settings; 0.3.0 acts as if `tenants_enabled` were false."""
-    if report.settings.get("auth_enabled") == "false":
-        return {"tenants_enabled": "false"} | report.settings
-    return report.settings
-
-
 def _settings(running: Sequence[Reporting]) -> Iterator[Misconfiguration]:
-    for key, by_value in _differing(running, _settings_of):
+    for key, by_value in _differing(running, lambda each: each.settings):
         values = (f"{v} on {listed(own)}" for v, own in sorted(by_value.items()))
         yield Misconfiguration(
             "setting",

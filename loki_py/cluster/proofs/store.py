@@ -25,6 +25,7 @@ from loki_py.ring.lifecycler import Lifecycler
 from loki_py.ring.mirror import GRACE_HEARTBEATS
 from loki_py.ring.watcher import RingWatcher
 from loki_py.storage.identity import (
+    RENEWAL_S,
     CheckedStore,
     Expected,
     Mark,
@@ -44,9 +45,6 @@ CHECK_S = 60.0
 
 RETRY_S_MAX = 5.0
 """The longest pause after a check that failed, or that left the store in doubt."""
-
-RENEWAL_S = 600.0
-"""How often the mark is renewed, so that no lifecycle rule of the bucket expires it."""
 
 STAGGER_S = 2.0
 """How long an ingester waits for each older one to renew the mark."""

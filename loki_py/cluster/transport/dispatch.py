@@ -63,6 +63,9 @@ class Callee(Protocol):
     def identity(self) -> str:
         """See `InstanceDesc.identity`."""
 
+    def is_from_member(self, proof: str) -> bool:
+        """Return whether a call with this proof, or with none, may be served."""
+
     def is_outdated(self, stamp: str) -> bool:
         """See `HolderRing.is_outdated`."""
 
@@ -195,6 +198,10 @@ class Dispatcher:
             if callee.identity.startswith("/"):  # it knows no cluster id
                 raise _Refused("the process at its address waits for etcd")
             raise _Refused(f"its address belongs to another process, {callee.identity}")
+        if not callee.is_from_member(metadata.get(names.MEMBER_KEY, "")):
+            raise _Refused(
+                "tokens are on, and the caller has not proved to be a member"
+            )
         if address := metadata.get(names.PROBE_KEY):
             callee.note_probe(address)
         if stamp is not None and callee.is_outdated(stamp):

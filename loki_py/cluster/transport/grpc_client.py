@@ -25,6 +25,7 @@ from loki_py.cluster.protocols import (
     Selection,
     Subscription,
     WithWarnings,
+    member_proof_of,
 )
 from loki_py.cluster.replicas.remote_fragments import MAP_S_MAX, RemoteSelection
 from loki_py.cluster.transport import grpc_names as names
@@ -75,10 +76,12 @@ class CallerIdentity:
         placement: sent with each push. If its replication factor is above 1, `select`
             calls also request range digests.
         stamp: returns `HolderRing.stamp`; None for calls that do not rely on the ring.
+        key: returns the key of `member_proof_of`; empty without tokens.
     """
 
     placement: Placement
     stamp: Callable[[], str | None] = lambda: None
+    key: Callable[[], bytes] = bytes
 
 
 class GrpcIngester:
@@ -105,7 +108,10 @@ class GrpcIngester:
         self._deadline_s = config.call_ns_max / NS_PER_S
         self._message_bytes_max = config.grpc.message_bytes_max
         self._compares = caller.placement.replication_factor > 1
-        self._callee = names.CALLEE_KEY, instance.identity
+        self._callee = [(names.CALLEE_KEY, instance.identity)]
+        if key := caller.key():
+            proof = member_proof_of(key, instance.identity)
+            self._callee.append((names.MEMBER_KEY, proof))
         self._probed = names.PROBE_KEY, instance.address
         self._placed = (
             names.PLACEMENT_KEY,
@@ -121,7 +127,7 @@ class GrpcIngester:
         self._shared_bytes_max = shared_bytes_max(self._message_bytes_max)
         open_stream = partial(
             channel.stream_stream(names.method_of(names.CALL_STREAM, version)),
-            metadata=[self._callee, self._placed],
+            metadata=[*self._callee, self._placed],
         )
         # Two streams, so that pushes do not wait for a long response to a read.
         self._push_stream, self._read_stream = (
@@ -132,7 +138,7 @@ class GrpcIngester:
         self._releases = Tasks()
 
     def _call(self, method: str, data: bytes, timeout_s: float | None = None) -> Any:
-        metadata = [self._callee]
+        metadata = [*self._callee]
         if method in wire.PUSHES:
             metadata.append(self._placed)
         elif stamp := self._stamp_of(method):
@@ -169,7 +175,7 @@ class GrpcIngester:
         with failures_of(self.instance_id):
             call = self._methods["Release"]
             await call(
-                request, timeout=timeout_s, metadata=[self._callee, self._probed]
+                request, timeout=timeout_s, metadata=[*self._callee, self._probed]
             )
 
     async def ask(self, method: str, request: Any, kind: type[Header]) -> Header:
@@ -177,7 +183,7 @@ class GrpcIngester:
         data = encode_message(request)
         with failures_of(self.instance_id):
             call = self._methods[method]
-            response = await call(data, timeout=STATUS_S_MAX, metadata=[self._callee])
+            response = await call(data, timeout=STATUS_S_MAX, metadata=[*self._callee])
             return decode_message(response, kind)[0]
 
     async def push(self, group: GroupBatch, _: OnDecided | None = None) -> PushResult:

@@ -19,6 +19,9 @@ ERROR_KEY = "loki-py-error-bin"
 CALLEE_KEY = "loki-py-callee"
 """The metadata key for the callee's identity, as the caller found it in the ring."""
 
+MEMBER_KEY = "loki-py-member"
+"""The metadata key for `member_proof_of`; sent if tokens are on."""
+
 PROBE_KEY = "loki-py-probe"
 """The metadata key for the address that a probe was sent to."""
 

@@ -2,7 +2,7 @@
 
 Owns the channels. A client is replaced when its instance restarts, because the old
 channel may still be in its reconnect backoff. A client is also replaced when our
-certificate changes, because a channel keeps the certificate it was opened with. Unused
+certificate or key changes, because a channel keeps what it was opened with. Unused
 clients are closed.
 """
 
@@ -45,11 +45,11 @@ class _InstanceClient:
     """The client of one instance.
 
     Attributes:
-        process: address, identity and start time of the instance, and our certificate.
-            The client is replaced when any of them changes.
+        process: address, identity and start time of the instance, and our certificate
+            and key. The client is replaced when any of them changes.
     """
 
-    process: tuple[str, str, int, ClientFiles]
+    process: tuple[str, str, int, ClientFiles, bytes]
     ingester: GrpcIngester
     used_ns: int
 
@@ -110,6 +110,7 @@ class IngesterPool:
             instance.identity,
             instance.started_ns,
             self._files,
+            self._caller.key(),
         )
         if client is None or client.process != process:
             self._close_idle(instance.instance_id, now_ns)

@@ -18,11 +18,11 @@ from loki_py.api.listener import ListenerContext
 from loki_py.api.syslog import inbox, tcp, udp
 from loki_py.api.syslog.service import SyslogService
 from loki_py.app.security import security_of, security_warnings
+from loki_py.app.tenancy import tenancy_for
 from loki_py.base.runtime.clock import SystemClock
 from loki_py.base.runtime.mirror import Mirror
 from loki_py.base.runtime.scheduler import Quotas
 from loki_py.base.time_units import HOUR_NS, MINUTE_NS
-from loki_py.cluster.proofs.ignored_tenants import IgnoredTenants
 from loki_py.cluster.protocols import PER_STREAM_RATE_LIMIT, Discard, PushResult
 from loki_py.config.limits import StaticOverrides
 from loki_py.config.loader import parse_config
@@ -58,7 +58,7 @@ class Receiver:
             clock=clock,
             registry=self.registry,
             refusals=None,
-            ignored_tenants=IgnoredTenants("fake"),
+            tenancy=tenancy_for(config),
             mirror=Mirror(),
             quotas=Quotas(),
             main=None,
@@ -314,7 +314,7 @@ async def test_port_in_use_stops_the_start_and_names_its_key():
             "{auth_enabled: true, syslog: {udp_listen_port: 514, tenant: a/b}}",
             "tenant: ",
         ),
-        ("syslog: {tenant: a}", "needs auth_enabled"),
+        ("{auth_enabled: false, syslog: {tenant: a}}", "tenancy is off"),
         ("syslog: {labels: {a-b: c}}", "not a label name"),
         ("syslog: {timezone: Mars}", "Europe/Berlin"),
         ("syslog: {max_message_size: 2MB}", "max_message_size"),

@@ -10,7 +10,7 @@ from loki_py.deletion import requests
 from loki_py.deletion.store import DeleteStore
 from loki_py.errors import DataUnreadable
 
-READ_BY_0_4_0 = {
+READ_BY_0_5_0 = {
     "alerts": 1,
     "calls": 6,
     "claims": 1,
@@ -23,13 +23,13 @@ READ_BY_0_4_0 = {
     "rules": 1,
     "store-marks": 1,
 }
-NEGOTIATED = {"calls"}
+NEGOTIATED = {"calls", "member-proofs", "tenancy"}
 """Formats whose writers check `InstanceDesc.reads` before they choose a version."""
 
 
 def test_writers_negotiate_each_format_that_the_previous_release_cannot_read():
     """If this fails, see "A new version of a shared format" in CONTRIBUTING.md."""
-    newer = {name for name in READS if READS[name] > READ_BY_0_4_0.get(name, 0)}
+    newer = {name for name in READS if READS[name] > READ_BY_0_5_0.get(name, 0)}
 
     assert newer <= NEGOTIATED
 

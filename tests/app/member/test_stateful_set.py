@@ -4,7 +4,7 @@ import pytest
 from fakes.certificates import Authority
 from fakes.kubernetes_api import KubernetesApi
 
-from loki_py.app.member.stateful_set import is_scaled_away
+from loki_py.app.kubernetes.scale import is_scaled_away
 from loki_py.config.schema import StatefulSetConfig
 
 

@@ -10,7 +10,6 @@ from fakes.memory_store import MemoryStore
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.cluster.proofs import reporter
 from loki_py.cluster.proofs.addresses import AddressProbes
-from loki_py.cluster.proofs.ignored_tenants import IgnoredTenants
 from loki_py.cluster.proofs.reporter import Reporter
 from loki_py.cluster.proofs.security import SecurityProof
 from loki_py.cluster.protocols import InstanceLost
@@ -44,12 +43,11 @@ class Process:
             self.entries[0],
             clock,
             name,
-            settings,
+            lambda: settings,
             SimpleNamespace(reason_not_ready=lambda: None, foreign_mark=""),
             AddressProbes(
                 lambda each: world.processes[each.instance_id], period_ns=5 * SECOND_NS
             ),
-            IgnoredTenants("fake"),
             SecurityProof(world.bucket, {}, may_write=True),
         )
         world.processes[name] = self
@@ -202,31 +200,6 @@ async def test_corrected_setting_is_not_reported_again_when_its_process_stops(wo
     await a.reporter.processes.load()
 
     assert (len(a.reporter.processes.writable()), a.messages()) == (1, [])
-
-
-async def test_tenants_that_different_members_ignore_add_up_until_a_restart(world):
-    a, b, reader = (Process(world, name).reporter.ignored_tenants for name in "abr")
-    a.note("north")
-    b.note("south")
-
-    await world.run(3)
-
-    assert "'north' and 'south'" in reader.problem()
-    Process(world, "b")
-    await world.run(3)
-    assert (a.problem(), reader.warnings()) == ("", ())
-
-
-@pytest.mark.parametrize(("value", "count"), [("true", 1), ("false", 0)])
-async def test_member_of_a_release_without_tenants_enabled_counts_as_false(
-    world, value, count
-):
-    Process(world, "old", auth_enabled="false")
-    new = Process(world, "new", auth_enabled="false", tenants_enabled=value)
-
-    await world.run(2)
-
-    assert len(new.messages()) == len(new.reporter.ring.warnings) == count
 
 
 async def test_tokens_may_differ_only_for_the_time_of_a_rollout(world, monkeypatch):

@@ -1,6 +1,7 @@
 """What members publish of their tokens: equal if these are, and useless to others."""
 
 import json
+from unittest.mock import Mock
 
 import pytest
 from fakes.memory_store import MemoryStore
@@ -12,7 +13,9 @@ from loki_py.app.wiring import _base_of
 from loki_py.base.runtime.metrics import new_registry
 from loki_py.base.runtime.reloading import ReloadStatus
 from loki_py.cluster.proofs.security import KEYS_PREFIX, SecurityProof
+from loki_py.cluster.protocols import member_proof_of
 from loki_py.config.loader import parse_config
+from loki_py.errors import Unavailable
 
 A = {"name": "a", "sha256": "a" * 64, "tenants": ["x", "y"], "scopes": ["read"]}
 B = A | {"name": "b", "sha256": "b" * 64}
@@ -82,6 +85,35 @@ def test_digests_differ_only_if_access_does(tmp_path, changes, differing):
 
 
 def test_every_process_publishes_whether_security_is_on():
-    assert (
-        shared_settings(parse_config(""), {"ingester"})["security.enabled"] == "false"
-    )
+    settings = shared_settings(parse_config(""), {"ingester"}, None)
+
+    assert settings["security.enabled"] == "false"
+
+
+def proof_on(store, **more):
+    proof = SecurityProof(store, {"security.tokens": b"digest"}, True, **more)
+    proof.read_key()
+    return proof
+
+
+def test_proof_is_valid_only_for_its_callee_and_with_the_key_of_the_store():
+    store = MemoryStore()
+    callee, member, stranger = proof_on(store), proof_on(store), proof_on(MemoryStore())
+
+    assert callee.is_valid(member_proof_of(member.key, "c/a/1"), "c/a/1")
+    assert not callee.is_valid(member_proof_of(member.key, "c/b/2"), "c/a/1")
+    assert not callee.is_valid(member_proof_of(stranger.key, "c/a/1"), "c/a/1")
+    assert not callee.is_valid(member_proof_of(b"", "c/a/1"), "c/a/1")
+    assert not callee.is_valid("", "c/a/1")
+    assert not callee.is_valid("é", "c/a/1")
+
+
+async def test_member_that_starts_while_the_bucket_is_away_has_its_key(tmp_path):
+    key = proof_on(MemoryStore(), copy=tmp_path / "key").key
+    away = Mock(**{"list.side_effect": Unavailable("down")})
+    proof = SecurityProof(away, {}, may_write=True, copy=tmp_path / "key")
+
+    await proof.start()
+    await proof.stop()
+
+    assert (proof.key, proof.reason_not_ready()) == (key, None)

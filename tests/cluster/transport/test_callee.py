@@ -29,6 +29,9 @@ class Callee:
     def __init__(self, error=None):
         self.admitted, self.error = [], error
 
+    def is_from_member(self, _proof):
+        return True
+
     def is_outdated(self, stamp):
         return stamp != "now"
 

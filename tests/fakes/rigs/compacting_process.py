@@ -11,6 +11,7 @@ from loki_py.app.environment import SystemEnvironment
 from loki_py.app.wiring import wire
 from loki_py.base.runtime.logs import LogLevel
 from loki_py.config.loader import parse_config
+from loki_py.errors import ConfigInvalid
 
 S = 1_000_000_000
 HOUR = 3_600 * S
@@ -43,7 +44,11 @@ class Store:
             LogLevel(),
             InProcessMerging(),
         )
-        await self.wired.lifecycle.start()
+        try:
+            await self.wired.lifecycle.start()
+        except ConfigInvalid:
+            await self.wired.lifecycle.stop()
+            raise
         transport = httpx.ASGITransport(self.wired.app)
         self.http = httpx.AsyncClient(transport=transport, base_url="http://test")
         return self

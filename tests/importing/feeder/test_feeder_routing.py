@@ -90,7 +90,7 @@ def test_feeder_uses_the_storage_s3_settings_unless_it_sets_any_of_its_own():
         ({"prefixes": "a"}, [], "prefixes"),
         ({"tenant": "a/b"}, ["auth_enabled=true"], "unsupported character"),
         ({}, ["auth_enabled=true"], "needs a tenant"),
-        ({"key_pattern": "(?P<tenant>.+)"}, [], "needs auth_enabled"),
+        ({"key_pattern": "(?P<tenant>.+)"}, ["auth_enabled=false"], "tenancy is off"),
         ({"key_pattern": "(?P<tenant>.+)", "tenant": "a"}, [], "mutually exclusive"),
         ({}, ["feeder.sqs.queue_url=logs"], "queue_url"),
         ({}, ["feeder.sqs.visibility_timeout=0s"], "visibility_timeout"),
