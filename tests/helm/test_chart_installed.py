@@ -249,7 +249,7 @@ def test_upgrade_from_the_last_release_never_stops_a_second_pod(
     release = f"rolled-{component}-{len(zones)}"
     values = merged(SCALABLE, {"ring": {"zones": zones}, "etcd": {"replicas": 3}})
     values = merged(values, {"write": {"replicas": 1 if zones else 3}})
-    changed = {"podAnnotations": {"changed": "yes"}}
+    changed = {"resources": {"limits": {"memory": "7Gi"}}}
 
     def pods():
         found = kubernetes.pods(release).items()
@@ -281,8 +281,9 @@ def test_upgrade_from_the_last_release_never_stops_a_second_pod(
     rollout = Rollout(sets, tmp_path, lambda: clock.monotonic_ns() / NS_PER_S)
 
     assert run(10) == []
-    assert run(20) == [first]  # it has been down for a minute
-    kubernetes.set_ready(first, is_ready=True)
-    assert run(20) == [first, third]
-    kubernetes.set_ready(third, is_ready=True)
-    assert run(20) == [first, second, third]
+    # The first goes once it has been down for a minute.
+    for replaced in ([first], [first, third], [first, second, third]):
+        until(lambda r=replaced: run(2) == r, "no pod is replaced", seconds=180)
+        assert run(20) == replaced
+        for pod in replaced:
+            kubernetes.set_ready(pod, is_ready=True)

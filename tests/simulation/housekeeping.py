@@ -36,10 +36,10 @@ def finish(world: World) -> None:
             with node.reserved():
                 node.end("stop")
     recover(world, rng)
-    if world.skew_span_ns[1] > FAR_NS:
-        # If the store's first time record is that far ahead, only an operator can tell
-        # which clock is right; see `compaction.holds`.
-        for node in world.members("compactor"):
+    for node in world.members("compactor"):
+        # Only an operator can tell downtime from a wrong clock; see `compaction.holds`.
+        waits = "expiry_waits" in str(world.request(node, "GET", "/status").json())
+        if waits or world.skew_span_ns[1] > FAR_NS:
             world.request(node, "POST", "/compactor/confirm")
     wait_for_index(world)
     expired_ns = SCHEDULER.true_ns()

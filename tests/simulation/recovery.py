@@ -19,6 +19,8 @@ INDEX_S = 31.0
 docs/operate/backup.md."""
 
 LASTING = {
+    "retention_shortened",
+    "expiry_waits",
     "possible_loss",
     "local_data_missing",
     "objects_set_aside",

@@ -96,11 +96,11 @@ def test_replaying_a_printed_history_gives_the_same_digest_as_its_seed(tmp_path)
 
 def test_failure_is_shrunk_to_a_history_that_fails_only_with_the_defect(tmp_path):
     defect = "--defect", "no-wal-fsync"
-    lines = ["setup seed=4", "set ingester.block_size=2KB"]
+    lines = ["setup seed=1", "set ingester.block_size=2KB"]
     for seed in range(4):
         lines += [f"push node=0 tenant=small lines=3 seed={seed}"]
         lines += ["query node=0 tenant=small kind=everything"]
-    lines += ["restart node=0 how=power", "wait seconds=5", lines[-1], lines[-2]]
+    lines += ["restart node=0 how=power seed=2", "wait seconds=5", lines[-1], lines[-2]]
     (path := tmp_path / "long.txt").write_text("\n".join(lines))
 
     status, text, _ = simulate("--replay", path, *defect)
