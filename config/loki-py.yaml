@@ -262,6 +262,7 @@ compactor:
 
 storage:
   disk_share_max: 0.0               # 0.8: beyond 80 % of the disk, oldest days are deleted
+  objects_expire_after: 0s          # the age at which a lifecycle rule deletes objects
 
 ruler:                              # see docs/query/rules.md
   alertmanager_url: ""              # http://localhost:9093; comma-separated

@@ -13,11 +13,12 @@
     │   └── AccessDenied               no valid token, or no permission    -> 401, 403
     ├── Unavailable                server error or busy; safe to retry     -> HTTP 5xx
     │   ├── QuorumNotReached           too few replicas responded          -> 500
-    │   │   └── IngestersAbsent            a read could only be partial        -> 500
+    │   ├── EntriesMissing             a read could only be partial        -> 500
     │   ├── NotReady                   starting, leaving, ring not loaded  -> 503
     │   ├── Overloaded                 one of our limits is reached        -> 503
     │   ├── DurabilityFailed           writing to disk failed              -> 500
     │   ├── DataUnreadable             stored data is damaged or gone      -> 500
+    │   │   ├── CopyDamaged                a block file; others may be intact  -> 500
     │   │   └── PackGone                   a pack is gone, perhaps merged      -> 500
     │   └── QueryTimeout               the query timed out                 -> 504
     ├── CorruptData                malformed bytes on disk or on the wire  -> hidden
@@ -137,8 +138,10 @@ class QuorumNotReached(Unavailable):
     status = 500
 
 
-class IngestersAbsent(QuorumNotReached):
-    """A read fails because absent ingesters may hold entries that it must return."""
+class EntriesMissing(Unavailable):
+    """A read may need entries that are lost, or that only absent ingesters hold."""
+
+    status = 500
 
 
 class NotReady(Unavailable):
@@ -159,6 +162,10 @@ class DataUnreadable(Unavailable):
     """Stored data that a query needs is damaged or gone; the message says which."""
 
     status = 500
+
+
+class CopyDamaged(DataUnreadable):
+    """A block file is damaged; a pack or another replica may have its entries."""
 
 
 class PackGone(DataUnreadable):

@@ -63,7 +63,7 @@ class Scans:
         found = await self.querier.select(self.tenant, scan)
         if found.missing:
             raise DataUnreadable("; ".join(found.missing))
-        self.warnings.update(dict.fromkeys(found.gone))
+        self.warnings.update(dict.fromkeys(found.warnings))
         recent = [f for each in found.tenants for f in each.recent]
         every = [*recent, *(f for each in found.tenants for f in each.packs)]
         recent_bytes = sum(f.line_bytes_max or f.rows_max * ROW_BYTES for f in recent)

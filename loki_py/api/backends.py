@@ -96,10 +96,8 @@ class QuerierBackend:
         )
 
     def allowing_partial(self) -> "QuerierBackend":
-        """Return services that warn of absent ingesters; tails still fail."""
-        if (source := self.partial_source) is None:
-            return self
-        return self._with_queries(self.queries.reading(source))
+        """Return services that warn of missing entries; tails still fail."""
+        return self._with_queries(self.queries.allowing_partial(self.partial_source))
 
     def _with_queries(self, queries: Querier) -> "QuerierBackend":
         return replace(

@@ -39,7 +39,7 @@ from loki_py.base.runtime.scheduler import Job
 from loki_py.base.runtime.tracebacks import drop_tracebacks
 from loki_py.base.time_units import NS_PER_MS
 from loki_py.errors import (
-    IngestersAbsent,
+    EntriesMissing,
     RequestRejected,
     ValidationFailed,
 )
@@ -181,7 +181,7 @@ class LokiRoute(APIRoute):
 
     def _failure_of(self, request: LokiRequest, error: Exception) -> Failure:
         failure = failure_of(error)
-        is_avoidable = self.may_be_partial and isinstance(error, IngestersAbsent)
+        is_avoidable = self.may_be_partial and isinstance(error, EntriesMissing)
         if is_avoidable and needs_advice(request):
             return replace(failure, text=f"{failure.text.rstrip('.')}. {ADVICE}")
         return failure

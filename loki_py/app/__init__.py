@@ -6,7 +6,8 @@ real ones, or the simulator's. `data_folders`, `container`, `machine` and `memor
 the process to its host.
 
 Every process has a `base`, with `stores`, `security` and its `credentials`, `tenancy`,
-`deletion`, `notifications` and a `status`. A single process has an `own_store`.
+`deletion`, `losses`, `notifications` and a `status`.
+A single process has an `own_store`.
 
 A component is a row in `targets`, a function that constructs its services and its
 backend (`api.backends`), and a row in `routes`. They are `distributor`, `ingester`,

@@ -17,6 +17,7 @@ from loki_py.base.runtime.scheduler import Quotas
 from loki_py.config.overrides import FileOverrides
 from loki_py.config.schema import Config
 from loki_py.distributor.refusal_log import RefusalLog
+from loki_py.storage.ledger import Ledger
 
 if TYPE_CHECKING:
     from loki_py.cluster.transport.dispatch import Calls
@@ -45,6 +46,7 @@ class Base:
     registry: CollectorRegistry
     overrides: FileOverrides
     store: WiredStore
+    ledger: Ledger
     refusals: RefusalLog
     tenancy: Tenancy
     loop_lag: LoopLag

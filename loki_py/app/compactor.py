@@ -9,6 +9,7 @@ from loki_py.app.base import Base, Component
 from loki_py.app.children.merge_process import scratch_of
 from loki_py.app.deletion import Deletion, installation_id
 from loki_py.app.ingester import Ingesters
+from loki_py.app.losses import LossNews
 from loki_py.app.querier import ReadPath
 from loki_py.base.runtime.lifecycle import Service
 from loki_py.compaction.disk_share import DiskShare
@@ -29,7 +30,11 @@ if TYPE_CHECKING:
 
 
 def compactor_component(
-    base: Base, ingesters: Ingesters, reads: ReadPath | None, deletion: Deletion
+    base: Base,
+    ingesters: Ingesters,
+    reads: ReadPath | None,
+    deletion: Deletion,
+    news: LossNews,
 ) -> Component[CompactorBackend]:
     """Construct the compactor.
 
@@ -64,6 +69,9 @@ def compactor_component(
         delay_ns=own.grace_ns,
         tables=tables,
         on_changed=on_changed,
+        ledger=base.ledger,
+        all_keep_ledgers=cluster.all_keep_ledgers if cluster else lambda: True,
+        on_losses_changed=news.notify,
     )
     compactor = Compactor(
         context,
@@ -77,6 +85,7 @@ def compactor_component(
         if deletion.requests
         else None,
     )
+    news.listeners.append(compactor.suspect)
     base.overrides.on_change = compactor.rules_changed.set
     services: dict[str, Service] = {} if ring is None else {"compactor-ring": ring}
     services |= {f"clickhouse-{number}": sink for number, sink in enumerate(sinks)}
@@ -94,7 +103,7 @@ def _policy_of(base: Base) -> CompactionPolicy:
     rules = ActiveRetentionRules(overrides, share_max, own.retention_enabled)
     installations = Installations(store, rules, base.instance_id, delay_ns=own.grace_ns)
     return CompactionPolicy(
-        DeleteStore(store),
+        DeleteStore(store, base.ledger),
         overrides,
         Holds(store, base.clock, has_overrides, installations),
         base.clock,

@@ -65,7 +65,7 @@ def deletion_of(base: Base, cluster: "Cluster | None") -> Deletion:
     own, overrides, clock = base.config.compactor, base.overrides, base.clock
     if not own.retention_enabled:
         return Deletion()
-    stored = DeleteStore(base.store.store)
+    stored = DeleteStore(base.store.store, base.ledger)
     accepted: AcceptedRetentions = RecordedRetentions(base, cluster)
     if base.main is not None:
         accepted = base.main.proxy(AcceptedRetentions)

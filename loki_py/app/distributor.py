@@ -42,8 +42,7 @@ def distributor_component(
     services: dict[str, Service] = {**deletion.services}
     hidden = None
     if deletion.tombstones is not None:
-        hidden = HiddenEntries(deletion.tombstones, metrics, base.clock)
-        services["hidden-entries"] = hidden
+        hidden = HiddenEntries(deletion.tombstones, base.clock)
     distributor = Distributor(
         ingesters.sink,
         overrides=base.overrides,

@@ -25,7 +25,7 @@ from loki_py.cluster.protocols import (
 )
 from loki_py.config.schema import Config
 from loki_py.datadir.installation import id_in_directory
-from loki_py.datadir.volumes import Volumes
+from loki_py.datadir.volumes import WAY_BACK, Volumes
 from loki_py.deletion.removals import Removals
 from loki_py.distributor.rate_limits import Rates
 from loki_py.errors import LokiError
@@ -36,6 +36,7 @@ from loki_py.ingester.admission import OwnershipOf, owns_everything
 from loki_py.ingester.intake import Claimant
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.service import Ingester, IngesterSettings
+from loki_py.model.losses import Loss
 from loki_py.querier.exec.division import Delegates
 from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.exec.shards import QueryShards
@@ -157,17 +158,20 @@ def _alone(base: Base, ingester: Ingester) -> Service:
     """Return the ingester as the service of a single process, which has no ring."""
     volumes, store = Volumes(base.config), base.store.store
 
-    def check_disk() -> tuple[str, ...]:
-        new_id = new_ulid(base.clock.now_ns())
-        warnings = volumes.open(new_id)
+    def check_disk() -> None:
+        now_ns, losses = base.clock.now_ns(), ingester.losses
+        new_id, span = new_ulid(now_ns), losses.pushed_before(now_ns)
+        for record in volumes.open(new_id):
+            loss = Loss(record.path.name, record.problem, WAY_BACK, span=span)
+            losses.add([loss], record.forget)
         id_in_directory(Path(base.config.common.path_prefix), new_id)  # for backups
         history = HistoryFiles(disk_folders_of(base.config))
-        warnings += history.note_running_alone()
+        if of_others := history.note_running_alone():
+            losses.add([of_others], history.delete)
         _withdraw_claims(store, history.stored)
-        return warnings
 
     async def start() -> None:
-        ingester.missing_elsewhere = await asyncio.to_thread(check_disk)
+        await asyncio.to_thread(check_disk)
         await ingester.start()
 
     async def stop() -> None:
@@ -204,6 +208,7 @@ def _ingester_of(
         index_lag_ns=index_lag_ns(config) if config.is_clustered else 0,
         erase_delay_ns=config.compactor.grace_ns,
         removals=Removals.of(config),
+        ledger=base.ledger,
     )
     ingester = Ingester(
         settings,

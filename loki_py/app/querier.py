@@ -1,7 +1,7 @@
 """Construct the querier of a process, and the read path shared with the ruler."""
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 from prometheus_client import Counter
 
@@ -35,7 +35,13 @@ class ReadPath:
         services: needed by every component that runs queries.
     """
 
-    def __init__(self, base: Base, ingesters: Ingesters, deletion: Deletion) -> None:
+    def __init__(
+        self,
+        base: Base,
+        ingesters: Ingesters,
+        deletion: Deletion,
+        on_vanished: Callable[[str], None],
+    ) -> None:
         own, limits_of = base.config.querier, base.overrides.limits_of
         self._clock = base.clock
         self.limits: Overrides = base.overrides
@@ -47,6 +53,7 @@ class ReadPath:
             base.clock,
             ahead_ns=lambda tenant: limits_of(tenant).creation_grace_ns,
             caches=ingesters.caches,
+            ledger=base.ledger,
         )
         if ingesters.own is not None:
             ingesters.own.on_flushed(self.reader.index.index_added)
@@ -58,6 +65,7 @@ class ReadPath:
             self.reader,
             ingesters.on_lost,
             deletion.tombstones,
+            on_vanished=on_vanished,
             coordinate=self.executor.coordinate,
             oldest_ns_of=lambda tenant: oldest_ns_of(
                 limits_of(tenant), now_ns=base.clock.now_ns()

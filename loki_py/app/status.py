@@ -1,7 +1,7 @@
 """Construct the status of a process, its exchange with others, and its metric."""
 
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from importlib.metadata import version as version_of
 
 from prometheus_client import Gauge
@@ -47,6 +47,7 @@ def status_component(
     rules: RuleStore | None,
     reason_not_ready: ReadinessCheck,
     reload_errors: Mapping[str, str],
+    accept_loss: Callable[[str], Awaitable[None]],
 ) -> Component[StatusService]:
     cluster, ingester, name = ingesters.cluster, ingesters.own, base.instance_id
     key = cluster.rings.processes.own_id if cluster and ingester is None else name
@@ -69,12 +70,13 @@ def status_component(
         key, name, own_entry_of(base), "running", None if cluster else 1
     )
     if cluster is None:
-        return Component(StatusService(own, calls, member), services)
+        return Component(StatusService(own, calls, member, accept_loss), services)
     knows_shards = not base.roles.isdisjoint({"distributor", "ingester"})
     status = StatusService(
         own,
         calls,
         member,
+        accept_loss,
         listed_members=cluster.proofs.status.members,
         cluster_status=cluster.status,
         ask=cluster.ask,

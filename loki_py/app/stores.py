@@ -14,6 +14,7 @@ from prometheus_client import CollectorRegistry
 
 from loki_py.app.environment import Environment
 from loki_py.app.member.settings import disk_folders_of
+from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.config.schema import Config
 from loki_py.config.storage_schema import LASTING_CLASSES, StorageConfig
@@ -33,6 +34,7 @@ from loki_py.storage.cache.store import CachingStore
 from loki_py.storage.deferred import DeferredStore
 from loki_py.storage.filesystem import FilesystemStore
 from loki_py.storage.identity import CLUSTER, CheckedStore, Owner
+from loki_py.storage.ledger import Ledger
 from loki_py.storage.watched import WatchedStore
 
 log = logger_of("store")
@@ -144,6 +146,17 @@ def store_of(
     return replace(wired, reads=reads, closing=(far.close, *wired.closing), shared=far)
 
 
+def ledger_of(config: Config, wired: WiredStore, clock: Clock) -> Ledger:
+    storage = config.common.storage
+
+    @cache
+    def directory() -> Path | None:
+        place = storage.former if storage.former and wired.uses_former() else storage
+        return None if place.remote else Path(config.directory_of(place))
+
+    return Ledger(wired.store, clock, directory, config.storage.object_lifetime_ns)
+
+
 def _checked(store: ObjectStore, config: Config, server_id: str) -> CheckedStore:
     storage = config.common.storage
     alone = Owner("this data directory", remedy_of(config))
@@ -196,6 +209,7 @@ def _uncached(
     if check_in_main is not None:
         read = _WorkersStore(configured, former, check_in_main)
         wired = WiredStore.of(read, lambda: None, str)
+        wired = replace(wired, uses_former=check_in_main)
     elif former is configured:
         url = partial(_url_of, config, storage)
         wired = WiredStore.of(configured, configured.start, url)

@@ -29,7 +29,7 @@ from loki_py.app.checks.retention_log import log_retention
 from loki_py.app.children.worker_settings import with_workers_resolved
 from loki_py.app.compactor import compactor_component
 from loki_py.app.container import log_folders
-from loki_py.app.deletion import deletion_of
+from loki_py.app.deletion import Deletion, deletion_of
 from loki_py.app.distributor import distributor_component
 from loki_py.app.environment import SYSTEM, Environment
 from loki_py.app.feeder import feeder_component
@@ -40,6 +40,7 @@ from loki_py.app.ingester import (
     remove_pattern_counts,
 )
 from loki_py.app.listeners import listeners_of
+from loki_py.app.losses import LossAcceptance, LossNews
 from loki_py.app.member.membership import Shutdown
 from loki_py.app.member.ring_metrics import register_ring_metrics
 from loki_py.app.member.settings import clustered
@@ -48,7 +49,7 @@ from loki_py.app.querier import ReadPath, querier_component
 from loki_py.app.ruler import ruler_component
 from loki_py.app.security import security_of, sites_of
 from loki_py.app.status import own_entry_of, status_component
-from loki_py.app.stores import WiredStore, store_of
+from loki_py.app.stores import WiredStore, ledger_of, store_of
 from loki_py.app.targets import roles_of
 from loki_py.app.tenancy import StoreTenancy, tenancy_for
 from loki_py.backup.command import adopt_backup
@@ -161,7 +162,11 @@ def wire(
     security = security_of(base, lambda: lifecycle.is_running)
     api, certificates = security.api, security.certificates
     ingesters = ingesters_of(base)
-    components = _components_of(base, ingesters, api)
+    deletion, news = (
+        deletion_of(base, ingesters.cluster),
+        LossNews(base, ingesters.cluster),
+    )
+    components = _components_of(base, ingesters, deletion, news, api)
     querier = _backend_of(components.querier)
     pushes = _backend_of(components.distributor)
     compacting, ruler = _backend_of(components.compactor), _backend_of(components.ruler)
@@ -174,10 +179,15 @@ def wire(
         ruler.rules.groups if ruler else None,
         lambda: lifecycle.short_reason(),  # noqa: PLW0108  # it is constructed below
         security.errors,
+        LossAcceptance(base, ingesters, deletion, news).accept,
     )
     if ingesters.cluster is not None:
         tenancy.remote_tenants = status.backend.tenants
-    services = {**security.services, **_shared_services(base, ingesters)}
+    services = {
+        **security.services,
+        **_shared_services(base, ingesters),
+        **news.services,
+    }
     running = {**components.by_name(), "status": status}
     serving = _serving_of(base, ingesters, running.values(), pushes)
     checks: list[ReadinessCheck] = [tenancy.reason_not_ready]
@@ -208,7 +218,7 @@ def wire(
     if base.workers is not None:
         from loki_py.app.children.pool import serve_workers  # noqa: PLC0415  # quick start
 
-        serve_workers(base, backends.process, ingesters, security, app)
+        serve_workers(base, backends.process, ingesters, security, app, news.suspect)
     return Wired(
         app=app,
         lifecycle=lifecycle,
@@ -303,6 +313,7 @@ def _base_of(
         registry=registry,
         overrides=overrides,
         store=store,
+        ledger=ledger_of(config, store, environment.clock),
         refusals=refusals,
         tenancy=tenancy_for(config),
         loop_lag=LoopLag(registry),
@@ -317,13 +328,15 @@ def _base_of(
 def _components_of(
     base: Base,
     ingesters: Ingesters,
+    deletion: Deletion,
+    news: LossNews,
     api: ApiContext,
 ) -> _Components:
     roles, cluster = base.roles, ingesters.cluster
-    deletion = deletion_of(base, cluster)
     ingester = querier = distributor = compactor = ruler = feeder = reads = None
     if roles & {"querier", "ruler"}:
-        reads = ReadPath(base, ingesters, deletion)
+        reads = ReadPath(base, ingesters, deletion, news.suspect)
+        news.listeners.append(reads.reader.index.refresh_listing)
     if ingesters.own is not None:
         ingester = ingester_component(base, ingesters.own, cluster)
     if reads and "querier" in roles:
@@ -331,7 +344,7 @@ def _components_of(
     if "distributor" in roles:
         distributor = distributor_component(base, ingesters, deletion, api)
     if "compactor" in roles:
-        compactor = compactor_component(base, ingesters, reads, deletion)
+        compactor = compactor_component(base, ingesters, reads, deletion, news)
     if reads and "ruler" in roles:
         ruler = ruler_component(base, cluster, reads)
     if "feeder" in roles and base.config.feeder.sources:

@@ -6,17 +6,19 @@ meanwhile are not reported, nor is a half-written record at the end of a segment
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from itertools import filterfalse
 from pathlib import Path
 
 import pyarrow as pa
 
 from loki_py.base.encoding.framing import DamagedRange
 from loki_py.chunks.block.reader import BlockFile
-from loki_py.chunks.inspect import OK, block_file_rows
+from loki_py.chunks.inspect import block_file_rows, is_damaged
 from loki_py.compaction.verify import Finding, repair_of
 from loki_py.errors import CorruptData, TruncatedData, Undecodable, UnknownVersion
 from loki_py.ingester.blocks.store import BLOCKS_SUFFIX, DAMAGED_SUFFIX
 from loki_py.ingester.head.fragments import FIRST_NS, LAST_NS
+from loki_py.ingester.losses import is_accepted
 from loki_py.ingester.wal.replay import quarantined_copies
 from loki_py.ingester.wal.segment import decode, decode_header, iter_records_or_damage
 from loki_py.ingester.wal.segment_file import SEGMENT_SUFFIX
@@ -28,10 +30,11 @@ _RESTORE = (
 )
 _RESTORE_QUARANTINED = (
     f"copy it from a backup under its name without `{DAMAGED_SUFFIX}` and restart, or "
-    "delete it to discard its entries"
+    "go on without its entries with `loki-py accept-loss`"
 )
 _MOVE_AWAY = (
-    "stop the store, copy the segment back if a backup has it, and move this file away"
+    "stop the store, copy the segment back from a backup, and move this file away; or "
+    "go on without its entries with `loki-py accept-loss`"
 )
 
 
@@ -42,9 +45,9 @@ def local_findings(wal: Path, blocks: Path) -> Iterator[Finding]:
     for path in sorted(blocks.glob(f"*{BLOCKS_SUFFIX}")):
         yield from _checked(path, _check_blocks)
     for path in sorted(blocks.glob(f"*{BLOCKS_SUFFIX}{DAMAGED_SUFFIX}")):
-        if not path.with_suffix("").exists():
+        if not (path.with_suffix("").exists() or is_accepted(path)):
             yield Finding(f"{path} was quarantined as damaged", _RESTORE_QUARANTINED)
-    for path in quarantined_copies(wal):
+    for path in filterfalse(is_accepted, quarantined_copies(wal)):
         yield Finding(f"{path} has unreadable bytes of the WAL", _MOVE_AWAY)
 
 
@@ -73,7 +76,7 @@ def check_segment(buffer: "pa.Buffer") -> None:
 
 def _check_blocks(buffer: "pa.Buffer") -> None:
     for row in block_file_rows(buffer):
-        if row.get("state", OK) != OK:
+        if is_damaged(row):
             raise CorruptData(row["state"])
     file = BlockFile(buffer)
     with _decoding():

@@ -26,6 +26,10 @@ OK = "ok"
 NOT_CHECKED = "not checked"
 
 
+def is_damaged(row: Row) -> bool:
+    return row.get("state", OK) not in {OK, NOT_CHECKED}
+
+
 def pack_rows(buffer: "pa.Buffer", *, check: bool = True) -> Iterator[Row]:
     """Yield rows that describe the pack, its sections, row groups and chunks.
 

@@ -19,6 +19,7 @@ from loki_py.cli.admin.backup_command import backup
 from loki_py.cli.admin.index_commands import verify
 from loki_py.cli.admin.sql_commands import sql
 from loki_py.cli.admin.status_commands import (
+    accept_loss,
     ingesters,
     refusals,
     release_streams,
@@ -304,6 +305,7 @@ COMMANDS: Mapping[str, Callable[..., None]] = {
     "patterns": patterns,
     "top-values": top_values,
     "status": status,
+    "accept-loss": accept_loss,
     "ingesters": ingesters,
     "refusals": refusals,
     "release-streams": release_streams,

@@ -1,18 +1,20 @@
 """Follow a log query over a websocket, across lost connections.
 
 After an interruption we first open a new connection. When its first frame arrives, we
-fetch all entries since shortly before the interruption, page by page, and drop those
-that were already returned. So no entry is missing and none is repeated.
+fetch all entries from the *horizon* on, page by page, and drop the known ones. So no
+entry is repeated, and only entries that arrive with an older timestamp can be missed.
 """
 
 import asyncio
 import contextlib
 import inspect
+import logging
 import time
 from collections import Counter, deque
-from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
 from dataclasses import replace
 from functools import partial
+from heapq import heappop, heappush
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 from urllib.parse import urlencode
 
@@ -37,19 +39,45 @@ if TYPE_CHECKING:
     from websockets.asyncio.client import ClientConnection
     from websockets.exceptions import ConnectionClosed
 
-OVERLAP_NS = 30 * NS_PER_S
-"""How far back entries are fetched again after a reconnect, to catch late entries."""
+OVERLAP_NS = 600 * NS_PER_S
+"""How late an entry may be, if it arrives during an interruption."""
 
 OVERLAP_ENTRIES_MAX = 50_000
+GAPS_MAX = 100
+
+_log = logging.getLogger("loki_py.client")
+
+
+class Gap(NamedTuple):
+    """An interruption; it has missed new entries only before `horizon_ns`."""
+
+    start_ns: int
+    end_ns: int
+    horizon_ns: int
+
+    def __str__(self) -> str:
+        start, end, horizon = (
+            time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(each_ns // NS_PER_S))
+            for each_ns in (self.start_ns, self.end_ns, self.horizon_ns + NS_PER_S - 1)
+        )
+        return (
+            f"interrupted from {start} to {end}; lines that arrived then are missing "
+            f"only if their timestamp is before {horizon}"
+        )
 
 
 class Overlap:
-    """Recognises recent entries that are fetched a second time."""
+    """Knows all entries from `horizon_ns` on that need not be returned again.
 
-    def __init__(self) -> None:
-        self._recent: deque[tuple[int, int]] = deque()
-        self._newest_ns = 0
-        self._repeats: Counter[int] = Counter()
+    Args:
+        stored: those that the store had before the tail began.
+    """
+
+    def __init__(self, horizon_ns: int = 0, stored: Rows | None = None) -> None:
+        self.horizon_ns = horizon_ns
+        self._stored = [*_marks_of(stored)] if stored else []
+        self._returned: list[tuple[int, int]] = []  # a heap
+        self._repeats: Counter[tuple[int, int]] = Counter()
 
     def fresh(self, rows: Rows) -> Rows:
         """Return the rows that have not been returned before, and remember them.
@@ -57,36 +85,40 @@ class Overlap:
         An entry that was returned n times before the interruption is dropped n times.
         """
         new = []
-        for at, identity in enumerate(rows.identities(range(len(rows.lines)))):
-            mark = hash(identity)  # store only a hash, because lines may be long
+        for at, mark in enumerate(_marks_of(rows)):
             if self._repeats[mark] > 0:
                 self._repeats[mark] -= 1
-                continue
-            new.append(at)
-            timestamp_ns = rows.timestamp_ns[at]
-            self._recent.append((timestamp_ns, mark))
-            self._newest_ns = max(self._newest_ns, timestamp_ns)
-        self._forget()
+            else:
+                new.append(at)
+                heappush(self._returned, mark)
+        self._forget(min(max(rows.timestamp_ns, default=0), time.time_ns()))
         return rows if len(new) == len(rows.lines) else rows.taken(new)
 
-    def interrupt(self) -> int | None:
-        """Mark the recent entries as duplicates to drop when they are fetched again.
+    def expect_again(self, start_ns: int) -> None:
+        """Forget the stored entries from this time on; their backlog has not come."""
+        self._stored = [mark for mark in self._stored if mark[0] < start_ns]
 
-        Return the time from which to fetch, or None if no entry was returned yet.
-        """
-        self._repeats = Counter(mark for _, mark in self._recent)
-        return min((at_ns for at_ns, _ in self._recent), default=None)
+    def interrupt(self) -> None:
+        """Mark the known entries as duplicates to drop when they are fetched again."""
+        self._repeats = Counter(self._returned) | Counter(self._stored)
 
-    def _forget(self) -> None:
-        recent, oldest_ns = self._recent, self._newest_ns - OVERLAP_NS
-        while recent and (
-            recent[0][0] < oldest_ns or len(recent) > OVERLAP_ENTRIES_MAX
+    def _forget(self, newest_ns: int) -> None:
+        returned = self._returned
+        self.horizon_ns = max(self.horizon_ns, newest_ns - OVERLAP_NS)
+        while returned and (
+            returned[0][0] < self.horizon_ns or len(returned) > OVERLAP_ENTRIES_MAX
         ):
-            recent.popleft()
+            self.horizon_ns = max(self.horizon_ns, heappop(returned)[0] + 1)
+
+
+def _marks_of(rows: Rows) -> Iterator[tuple[int, int]]:
+    """Yield each entry's timestamp and hash; lines may be too long to keep."""
+    hashes = map(hash, rows.identities(range(len(rows.lines))))
+    return zip(rows.timestamp_ns, hashes, strict=True)
 
 
 TAIL = "/loki/api/v1/tail"
-MISSED_PAGE_ENTRIES = 1000
+PAGE_ENTRIES = 1000
 AHEAD_NS = 600 * NS_PER_S
 """How far past now to search for missed entries; stores accept future timestamps."""
 
@@ -118,6 +150,7 @@ class Tail:
 
     Attributes:
         dropped_count: the number of entries that the store dropped.
+        gaps: the latest interruptions, each with what it may have missed.
     """
 
     def __init__(
@@ -128,7 +161,7 @@ class Tail:
         start_ns: int,
         delay_s: int,
         limit: int,
-        told: Callable[[str], None] = lambda _: None,
+        told: Callable[[str], None] = _log.warning,
     ) -> None:
         """Create the tail; it connects when the iteration starts.
 
@@ -136,19 +169,23 @@ class Tail:
             told: called with messages about interruptions.
         """
         self._server = server
+        # A partial response would leave a gap that nothing reports.
+        self._strict = replace(server, allow_partial_response=False)
         self._query = query
         self._start_ns = start_ns
         self._delay_s = delay_s
         self._limit = limit
         self._report = told
         self._overlap = Overlap()
-        self._opened_ns: int | None = None
+        self._has_frames = False
+        self._ended_ns: int | None = None  # when the running interruption began
         self._missed_from_ns: int | None = None
         self._connection: ClientConnection | None = None
         self._closed = asyncio.Event()
         self._frames = self._run()
         self._entries = self._iterate()
         self.dropped_count = 0
+        self.gaps: deque[Gap] = deque(maxlen=GAPS_MAX)
 
     async def __aenter__(self) -> Self:
         return self
@@ -206,11 +243,13 @@ class Tail:
 
     async def _interrupted(self, ended: RequestFailed, failures: int) -> None:
         """Report why the connection ended, and wait before the next one."""
-        given_ns = self._overlap.interrupt()
-        if given_ns is not None:
-            self._start_ns = self._missed_from_ns = given_ns
-        elif self._opened_ns is not None:
-            self._missed_from_ns = max(self._start_ns, self._opened_ns - OVERLAP_NS)
+        overlap = self._overlap
+        if self._connection is not None:
+            self._ended_ns = self._ended_ns or time.time_ns()
+            if not self._has_frames:
+                overlap.expect_again(self._start_ns)
+            overlap.interrupt()
+            self._missed_from_ns = overlap.horizon_ns
         if REACHED_DURATION in str(ended) and not failures:
             return
         self._report(f"{ended}; reconnecting")
@@ -222,11 +261,19 @@ class Tail:
 
     async def _connected(self) -> AsyncGenerator[Frame, None]:
         """Connect, and yield any missed entries, then the frames of the connection."""
+        if self._connection is None:
+            self._overlap = await asyncio.to_thread(self._first_overlap)
         self._connection = await self._connect()
-        self._opened_ns = self._opened_ns or time.time_ns()
+        if self._ended_ns is not None:
+            self.gaps.append(
+                Gap(self._ended_ns, time.time_ns(), self._overlap.horizon_ns)
+            )
+            self._ended_ns = None
+            self._report(str(self.gaps[-1]))
         async with self._connection as connection:
             async for message in connection:
                 rows, dropped = decode_tail_frame(message)
+                self._has_frames = True
                 if self._missed_from_ns is not None:
                     # The first frame proves that the new connection is subscribed, so
                     # fetching the missed entries now leaves no gap.
@@ -237,23 +284,35 @@ class Tail:
                 self.dropped_count += len(dropped)
                 yield Frame(self._overlap.fresh(rows), dropped)
 
+    def _first_overlap(self) -> Overlap:
+        """Read the newest stored entries, so that a later one is known to be new."""
+        now_ns = time.time_ns()
+        page = Page(now_ns - OVERLAP_NS, now_ns + AHEAD_NS, PAGE_ENTRIES, forward=False)
+        try:
+            with contextlib.closing(
+                Connections(self._strict, retries_max=0)
+            ) as connections:
+                rows = fetch_page(connections, self._query, page)
+        except RequestFailed:  # the connection reports what also concerns it
+            return Overlap(now_ns)
+        is_whole = len(rows.lines) < page.limit
+        return Overlap(page.start_ns if is_whole else min(rows.timestamp_ns) + 1, rows)
+
     async def _missed(self, start_ns: int) -> AsyncIterator[Rows]:
         """Yield the entries since `start_ns` that were not returned yet.
 
         Raises: RequestFailed.
         """
-        # A partial response would leave a gap that nothing reports.
-        connections = Connections(replace(self._server, allow_partial_response=False))
-
+        connections = Connections(self._strict)
         fetch = partial(fetch_page, connections, self._query)
         end_ns = time.time_ns() + AHEAD_NS
-        whole = Page(start_ns, end_ns, MISSED_PAGE_ENTRIES, forward=True)
+        whole = Page(start_ns, end_ns, PAGE_ENTRIES, forward=True)
         found = pages(fetch, whole, entries_max=None)
         with contextlib.closing(connections):
             try:
                 rows = await asyncio.to_thread(next, found, None)
             except RequestFailed as failed:
-                if failed.status != 400 or self._limit >= MISSED_PAGE_ENTRIES:
+                if failed.status != 400 or self._limit >= PAGE_ENTRIES:
                     raise
                 # The page size may exceed the tenant's limit on entries per query.
                 # Retry with the tail's own `limit`, which the store has accepted.
@@ -291,9 +350,12 @@ class Tail:
             raise self._server.no_answer(error) from error
 
     def params(self) -> list[tuple[str, str]]:
+        start_ns = self._start_ns
+        if (missed_ns := self._missed_from_ns) is not None:
+            start_ns = missed_ns if self._has_frames else min(start_ns, missed_ns)
         return [
             ("query", self._query),
-            ("start", str(self._start_ns)),
+            ("start", str(start_ns)),
             ("delay_for", str(self._delay_s)),
             ("limit", str(self._limit)),
         ]

@@ -101,7 +101,7 @@ class Selection:
         packs_covered: keys of packs whose entries are all in the fragments; the
             reader must skip those packs.
         chunks_matched: the number of chunks that match the selector and time range.
-        missing: warnings about data that the ingester can no longer read.
+        missing: warnings; those about lost entries are as `losses.warnings_about`.
         streams: the label sets that range digests refer to.
         range_digests: takes a maximum count and returns the digests for comparing
             replicas; None if entries must be compared instead. Blocking.

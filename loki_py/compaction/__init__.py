@@ -10,7 +10,7 @@ Reading order:
   `shortenings`, `plan`, `merge`.
 - `process` starts a child process, which runs `external_sort`, `output`, `rewrite`,
   `workspace`, `merging`, `conflicts` and `index_jobs`.
-- In the server: `installations`, `holds`, `disk_share`, `policy`, `cleaning`,
+- In the server: `installations`, `holds`, `disk_share`, `policy`, `audit`, `cleaning`,
   `pattern_files`, `reports`, `tenant`, `preview`, `service`.
 - For the command line: `verify`.
 """

@@ -184,11 +184,21 @@ class Catalog:
             good |= found
         return found
 
+    def replaced_packs(self) -> set[str]:
+        """Return the packs that open merges have replaced, also the deleted ones."""
+        return {
+            k for file in self.files.values() if file.merge for k in file.merge.packs
+        }
+
+    def deleted_for(self, file: FileSummary) -> set[str]:
+        """Return the deleted packs of which only the file's merge record tells."""
+        replaced = set(file.merge.packs if file.merge else ()) - self.packs
+        return replaced - pack_keys_of(self.files.values()) if replaced else replaced
+
     def unindexed(self) -> list[str]:
         """Return the packs that neither an index file nor a merge record lists."""
-        files = self.files.values()
-        replaced = {key for file in files if file.merge for key in file.merge.packs}
-        return sorted(self.packs - pack_keys_of(files) - replaced)
+        named = pack_keys_of(self.files.values()) | self.replaced_packs()
+        return sorted(self.packs - named)
 
 
 def pack_keys_of(files: Iterable[FileSummary]) -> set[str]:

@@ -16,7 +16,7 @@ are checked again.
 Blocking; used by one thread at a time for each tenant.
 """
 
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 
 from loki_py.base.runtime.logs import logger_of
@@ -53,6 +53,7 @@ class Cleaner:
 
     Attributes:
         suspect: packs that recently failed to be read.
+        forget: records that packs are gone on purpose; see `Audit.forget`.
     """
 
     store: ObjectStore
@@ -63,6 +64,7 @@ class Cleaner:
     report: Report
     suspect: Collection[str] = ()
     at_step: AtStep = lambda _: None
+    forget: Callable[[Collection[str]], None] = lambda _: None
 
     def clean(self, ripe: Collection[str], *, checks_all: bool) -> Iterator[None]:
         """Undo merges that are no longer justified; finish merges whose delay is over.
@@ -197,6 +199,7 @@ class Cleaner:
             merges.append((first, self._bad_packs(first, checks_all=True)))
         problems = {key: why for _, bad in merges for key, why in bad.items()}
         dropped = catalog.replaceable(problems)
+        self.forget(dropped)
         for merge, bad in reversed(merges):
             used = pack_keys_of(catalog.outputs_of(merge))
             used.update(merge.merge.packs if merge.merge else ())
@@ -234,6 +237,10 @@ class Cleaner:
         self._remove(file.key, Reason.REPLACED)
 
     def _remove(self, key: str, reason: Reason) -> None:
+        # Only now, so that a full disk is freed first. Until now, this file shows why
+        # those packs are gone.
+        if file := self.catalog.files.get(key):
+            self.forget(self.catalog.deleted_for(file))
         size_bytes = remove_object(self.store, key, reason)
         self.catalog.remove(key)
         self.report.deleted(key, reason, size_bytes)

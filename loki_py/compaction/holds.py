@@ -232,4 +232,4 @@ class Holds:
             remove_object(self.store, old, Reason.REPLACED, quiet=True)
 
     def _keys(self) -> list[str]:
-        return list(filter(_KEY.fullmatch, self.store.list(PREFIX)))
+        return sorted(filter(_KEY.fullmatch, self.store.list(PREFIX)))

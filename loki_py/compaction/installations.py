@@ -312,7 +312,7 @@ class Installations:
 
     def _read(self, now_ns: int) -> _StoredRecords:
         """List and read the records once. Raises: ObjectNotFound, Unavailable."""
-        keys = list(filter(_KEY.fullmatch, self.store.list(PREFIX)))
+        keys = sorted(filter(_KEY.fullmatch, self.store.list(PREFIX)))
         ours = [key for key in keys if key.endswith(f"-{self.own_id}.json")]
         abandoned = {key for key in keys if now_ns - _made_ns_of(key) > ABANDONED_NS}
         recent = [key for key in keys[-RECORDS_MAX:] if key not in abandoned]

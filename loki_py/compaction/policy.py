@@ -17,6 +17,7 @@ from loki_py.deletion.due import REMOVES, Due
 from loki_py.deletion.requests import RequestState
 from loki_py.deletion.retention import retention_of
 from loki_py.deletion.store import DeleteStore
+from loki_py.model.tombstones import FIRST_NS, Tombstones
 
 K = TypeVar("K", bound=Hashable)
 
@@ -93,6 +94,13 @@ class CompactionPolicy:
             if each.id in processed or age_ns[each.id] >= self.cancel_ns
         )
         return self.at_present(Due(due, processed, erasing, retention_of(limits)))
+
+    def retained_from_ns(self, tenant: str) -> int:
+        """Return the timestamp before which all entries are due by retention."""
+        if not self.is_enabled or self.holds.reason_of(tenant):
+            return FIRST_NS
+        retention = retention_of(self.overrides.limits_of(tenant))
+        return Tombstones((), retention, self.holds.retention_now_ns()).retained_from_ns
 
     def at_present(self, due: Due) -> Due:
         """Return a copy of `due` with `now_ns` set to the latest trusted time."""

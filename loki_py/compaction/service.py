@@ -4,7 +4,7 @@ All work is derived from the object store, so a crash loses nothing. If two comp
 both think they own a tenant, they waste work but lose no data. One tenant's failure is
 counted, and the other tenants are still processed.
 
-Owns four tasks, and during a round one more for each tenant that is due; the work is
+Owns five tasks, and during a round one more for each tenant that is due; the work is
 done on threads and in the merge process.
 """
 
@@ -21,6 +21,7 @@ from typing import Any, Protocol, TypeVar
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import end_task, supervise
 from loki_py.base.time_units import DAY_NS, MINUTE_NS, NS_PER_S
+from loki_py.compaction.audit import needs_audit
 from loki_py.compaction.catalog import folder_of
 from loki_py.compaction.disk_share import DiskShare
 from loki_py.compaction.installations import RENEWAL_NS
@@ -36,6 +37,7 @@ from loki_py.compaction.tenant import (
 )
 from loki_py.compaction.workspace import Overtaken
 from loki_py.errors import LokiError, NotReady
+from loki_py.model.losses import Loss
 from loki_py.storage.inventory import tenants_in
 
 T = TypeVar("T")
@@ -122,6 +124,8 @@ class Compactor:
     _rounds_to_skip: dict[str, int] = field(default_factory=dict)
     _one_at_a_time: asyncio.Lock = field(default_factory=asyncio.Lock)
     _has_worked: asyncio.Event = field(default_factory=asyncio.Event)
+    _suspects: set[str] = field(default_factory=set)
+    _has_suspects: asyncio.Event = field(default_factory=asyncio.Event)
     _tasks: list[asyncio.Task[None]] = field(default_factory=list)
     _work: asyncio.Task[Any] | None = None
 
@@ -130,6 +134,7 @@ class Compactor:
             self._run,
             self._renew,
             self._follow_rules,
+            self._follow_suspects,
             self._release_when_idle,
         ):
             self._tasks.append(supervise(run, "compactor", is_essential=False))
@@ -168,6 +173,18 @@ class Compactor:
             for tenant, own in self._tenants.copy().items()
             for key, problem in own.set_aside().items()
         ]
+
+    def losses(self) -> Iterator[Loss]:
+        """Yield the known losses of our tenants' objects."""
+        return chain.from_iterable(
+            own.losses() for own in self._tenants.copy().values()
+        )
+
+    def suspect(self, tenant: str) -> None:
+        """Audit a tenant without waiting for its round, if it is ours."""
+        if self.owns(tenant):
+            self._suspects.add(tenant)
+            self._has_suspects.set()
 
     async def run(
         self, *, closed: bool = False, upgrades: bool = False
@@ -222,6 +239,7 @@ class Compactor:
 
     async def _run(self) -> None:
         await self._logged(self._run_exclusively(self._record_start))
+        await self._logged(self._find_suspects())
         while self.interval_ns:
             has_backlog = any(own.has_backlog for own in self._tenants.values())
             is_hurried = has_backlog and not self.progress.failure
@@ -241,6 +259,27 @@ class Compactor:
             self.rules_changed.clear()
             await self._logged(self._update_installations())
             self._report_holds()
+
+    async def _find_suspects(self) -> None:
+        """Look for losses in a directory, where listing all tenants costs nothing."""
+        ledger, requests = self.tools.ledger, self.tools.policy.requests
+        if ledger is None or not await asyncio.to_thread(lambda: ledger.is_local):
+            return
+        for tenant in await asyncio.to_thread(self._stored_tenants):
+            if await asyncio.to_thread(needs_audit, ledger, requests, tenant):
+                self.suspect(tenant)
+
+    async def _follow_suspects(self) -> None:
+        while await self._has_suspects.wait():
+            self._has_suspects.clear()
+            await self._logged(self._run_exclusively(self._check_suspects))
+
+    async def _check_suspects(self) -> None:
+        suspects, self._suspects = self._suspects, set()
+        await self._update_holds()
+        await self._find_tenants()
+        reports = {n: Report(n, self.metrics) for n in suspects & self._tenants.keys()}
+        await self._for_each(sorted(reports), reports, TenantCompactor.check)
 
     async def _logged(self, work: Coroutine[Any, Any, object]) -> str:
         """Await work; log its error and return the message, or "" if it succeeds."""
@@ -362,18 +401,28 @@ class Compactor:
 
     async def _find_tenants(self) -> None:
         """Keep a `TenantCompactor` for each tenant that we now own."""
-        stored = await asyncio.to_thread(tenants_in, self.tools.store)
+        stored = await asyncio.to_thread(self._stored_tenants)
         before = self._tenants
         self._tenants = {
             name: before.get(name) or TenantCompactor(name, self.tools, self.owns)
             for name in filter(self.owns, stored)
         }
+        for name, own in self._tenants.items():
+            if own.audit is not None:
+                own.audit.pages = stored[name]
         for name in before.keys() - self._tenants.keys():
             with contextlib.suppress(KeyError):
                 self.metrics.stored_bytes.remove(name)
         self._rounds_to_skip = {
             name: self._rounds_to_skip.get(name, 0) for name in self._tenants
         }
+
+    def _stored_tenants(self) -> dict[str, frozenset[str]]:
+        """Return each tenant's ledger pages, which may be all that is left of it."""
+        found = dict.fromkeys(tenants_in(self.tools.store), frozenset[str]())
+        return found | (
+            self.tools.ledger.pages_by_tenant() if self.tools.ledger else {}
+        )
 
     def _is_due(self, tenant: str, kind: Round) -> bool:
         """Count down the tenant's skipped rounds; return whether to process it now."""

@@ -1,4 +1,4 @@
-"""Compact one tenant: index unindexed packs, merge, apply size limits, and delete.
+"""Compact one tenant: audit, index packs, merge, apply size limits, and delete.
 
 A round has two parts, because the disk's limit concerns all tenants together: `merge`
 is called for all tenants first, then `finish`. The blocking steps of a tenant run one
@@ -10,14 +10,16 @@ owner does the same merge, the slower of the two discards its result.
 """
 
 import contextlib
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import ParamSpec, Protocol, TypeVar
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.lanes import Lanes, is_small
+from loki_py.base.runtime.logs import logger_of
 from loki_py.base.time_units import DAY_NS, HOUR_NS, MINUTE_NS, NS_PER_S
 from loki_py.cluster.protocols import LocalCopies
+from loki_py.compaction.audit import Audit
 from loki_py.compaction.catalog import (
     Catalog,
     FileSummary,
@@ -30,6 +32,7 @@ from loki_py.compaction.cleaning import Cleaner
 from loki_py.compaction.conflicts import find_conflicts
 from loki_py.compaction.index_jobs import (
     ListedIndex,
+    copy_index,
     index_pack,
     lack_shapes,
     summarize,
@@ -45,10 +48,14 @@ from loki_py.compaction.size_limits import Cutoff, days_over
 from loki_py.compaction.workspace import AtStep, Overtaken
 from loki_py.deletion.due import Due
 from loki_py.deletion.requests import DeleteRequest
-from loki_py.errors import CorruptData, NotReady, ObjectNotFound
+from loki_py.deletion.store import RequestsLost
+from loki_py.errors import CorruptData, NotReady, ObjectNotFound, Unavailable
+from loki_py.model.losses import Loss, losses_of_packs, marked_in
+from loki_py.model.object_keys import parts_of_key, prefix_of
 from loki_py.model.tombstones import FOR_EVER, Retention, Tombstones
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.inventory import keys_of, problem_of
+from loki_py.storage.ledger import Ledger
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -69,6 +76,8 @@ indexes the pack itself. The wait is capped at the deletion delay."""
 
 BUSY_NS = HOUR_NS
 """A tenant is idle if no work is left and its index has not grown for this long."""
+
+log = logger_of("compactor")
 
 
 class TenantLost(Exception):
@@ -93,6 +102,9 @@ class CompactorContext:
         closed_ns: see `schedule.groups_of`.
         delay_ns: how long a merge can be undone.
         on_changed: called, on any thread, with a tenant whose live packs have changed.
+        ledger: None turns audits off.
+        all_keep_ledgers: returns whether all compactors of the store record removals.
+        on_losses_changed: tells the queriers of all processes.
     """
 
     store: ObjectStore
@@ -107,6 +119,9 @@ class CompactorContext:
     at_step: AtStep = lambda _: None
     tables: LakeTables | None = None
     lanes: Lanes = field(default_factory=lambda: Lanes("compactor"))
+    ledger: Ledger | None = None
+    all_keep_ledgers: Callable[[], bool] = lambda: True
+    on_losses_changed: Callable[[str], Awaitable[None]] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,6 +168,9 @@ class TenantCompactor:
         self.catalog = Catalog()
         self.bad_packs: dict[str, str] = {}
         self.has_backlog = False
+        ledger, requests = tools.ledger, tools.policy.requests
+        self.audit = Audit(ledger, requests, tenant) if ledger else None
+        self._lost_requests: Sequence[Loss] = ()
         self._tools = tools
         self._owns = owns
         self._due = Due()
@@ -180,6 +198,7 @@ class TenantCompactor:
             self._due.unprocessed
             or self.has_backlog
             or self._outdated
+            or self.losses()
             or catalog.open_merges()
             or set(catalog.unindexed()) - self.bad_packs.keys()
             or any(abs(now_ns - f.written_ns) < BUSY_NS for f in catalog.files.values())
@@ -188,6 +207,17 @@ class TenantCompactor:
     def set_aside(self) -> dict[str, str]:
         """Return the error of each unreadable index file and pack, by key."""
         return self.catalog.damaged | self.bad_packs
+
+    def losses(self) -> list[Loss]:
+        """Return the known losses of the tenant's objects."""
+        marked = self.audit.marked if self.audit else {}
+        return [*self._lost_requests, *losses_of_packs(marked)]
+
+    async def check(self, report: Report) -> None:
+        """Look for vanished objects, between rounds. Raises: as `merge`."""
+        await self._check_requests()
+        await self._call(self.refresh)
+        await self._check_packs(report)
 
     async def merge(self, kind: Round, report: Report) -> None:
         """Index the unindexed packs, and run the merges that are due.
@@ -199,7 +229,7 @@ class TenantCompactor:
             for memory in (self.bad_packs, self._tried, self.catalog.damaged):
                 memory.clear()
             self._conflicts.clear()
-        await self._call(self.update_due)
+        await self._check_requests()
         # Ingesters must flush the entries to be deleted before we list the packs.
         evicted = [r for r in self._due.unprocessed if await self._evict(r)]
         await self._call(self.refresh)
@@ -210,8 +240,9 @@ class TenantCompactor:
         # hold only later pushes.
         strays = set(self.catalog.unindexed())
         self._evicted = {r: strays & self._evicted.get(r, strays) for r in evicted}
-        await self._call_steps(self._index_strays(report))
+        await self._check_packs(report)
         await self._merge_all(kind, report)
+        await self._update_ledger()
         # Update the lake table before any pack is deleted. A failure must not block
         # deletion; `finish` retries and reports it.
         with contextlib.suppress(Exception):
@@ -242,13 +273,21 @@ class TenantCompactor:
 
     def update_due(self) -> Due:
         """Reload the tenant's due delete requests and retention. Blocking."""
-        self._due = self._tools.policy.due_of(self.tenant)
+        try:
+            self._due = self._tools.policy.due_of(self.tenant)
+        except RequestsLost as lost:
+            self._lost_requests = lost.losses
+            raise
+        self._lost_requests = ()
         return self._due
 
     def refresh(self) -> None:
         """List the tenant's objects, and read the new index files. Blocking."""
         tools, catalog = self._tools, self.catalog
-        index = ListedIndex(set(keys_of(tools.store, self.tenant, "index")), [], {})
+        keys = set(tools.store.list(prefix_of(self.tenant, "index")))
+        index = ListedIndex(set(filter(parts_of_key, keys)), [], {})
+        if self.audit:
+            self.audit.markers = marked_in(keys - index.keys)
         if index.keys - (known := catalog.keys()):
             index = tools.jobs.run(summarize, self.tenant, known, index.keys)
         listed, files, damaged = index
@@ -298,6 +337,7 @@ class TenantCompactor:
             report,
             self.bad_packs,
             tools.at_step,
+            self.audit.forget if self.audit else lambda _: None,
         )
 
     def delays_left_ns(self) -> dict[str, int]:
@@ -348,6 +388,63 @@ class TenantCompactor:
         own = file.due_of(due)
         return own is not None and self._tried.get(file.key, (None,))[0] != own
 
+    async def _check_requests(self) -> None:
+        """Put back the vanished objects of delete requests, and read the requests."""
+        if (audit := self.audit) is not None:
+            from_ns = self._tools.policy.retained_from_ns(self.tenant)
+            with self._despite_failures():
+                await self._call(audit.check_requests, retained_from_ns=from_ns)
+            if not self._tools.all_keep_ledgers():
+                await self._call(audit.clear)
+        await self._call(self.update_due)
+
+    async def _check_packs(self, report: Report) -> None:
+        """Index the packs that need it, and record those that have vanished."""
+        await self._call_steps(self._index_strays(report))
+        if (audit := self.audit) is None:
+            return
+        tools, before = self._tools, audit.marked
+        if new := {
+            k: s for k, s in audit.unlisted(self.catalog).items() if k not in before
+        }:
+            # An ingester checks a flush before it drops it, and uploads it again.
+            if await self._call(audit.absent, new):
+                end_ns = max(span.end_ns for span in new.values())
+                await tools.copies.drop_copies(self.tenant, end_ns=end_ns)
+            await self._call(self.refresh)  # the first listing may have raced a merge
+        with self._despite_failures():
+            await self._call(self._record_losses, audit)
+        if audit.marked != before and tools.on_losses_changed:
+            await tools.on_losses_changed(self.tenant)
+        await self._update_ledger()
+
+    def _record_losses(self, audit: Audit) -> None:
+        tools = self._tools
+        if audit.markers or audit.unlisted(self.catalog):
+            try:
+                audit.record(
+                    self.catalog,
+                    lambda key, without: tools.jobs.run(copy_index, key, without),
+                    retained_from_ns=tools.policy.retained_from_ns(self.tenant),
+                )
+            finally:
+                tools.on_changed(self.tenant)
+
+    async def _update_ledger(self) -> None:
+        if self.audit and self._tools.all_keep_ledgers():
+            with self._despite_failures():
+                await self._call(self.audit.keep_packs, self.catalog)
+
+    @contextlib.contextmanager
+    def _despite_failures(self) -> Iterator[None]:
+        """Leave a failed audit to the next round; a full disk must be freed first."""
+        try:
+            yield
+        except NotReady:
+            raise
+        except Unavailable as error:
+            log.warning("audit not finished", tenant=self.tenant, reason=str(error))
+
     async def _update_table(self) -> None:
         if (tables := self._tools.tables) is not None:
             is_held = bool(self._tools.policy.holds.reason_of(self.tenant))
@@ -365,7 +462,7 @@ class TenantCompactor:
         )
 
     def _index_strays(self, report: Report) -> Iterator[None]:
-        """Index the packs that have been without an index file for a while.
+        """Index the packs that have lost their index file, or lack one for a while.
 
         If their writer is only slow, two index files list them, which is harmless.
         Packs of a day with a damaged index file are skipped, because that file may list
@@ -382,7 +479,10 @@ class TenantCompactor:
         for key, seen_ns in self._pack_ages.of(dict.fromkeys(strays)).items():
             has_waited = seen_ns and seen_ns >= min(tools.delay_ns, UNINDEXED_NS_MAX)
             # A time far ahead comes from a wrong clock, and is not waited for.
-            if not has_waited and abs(now_ns - written_ns_of(key)) < UNINDEXED_NS_MAX:
+            is_new = abs(now_ns - written_ns_of(key)) < UNINDEXED_NS_MAX
+            if is_new and not (
+                has_waited or (self.audit and self.audit.is_expected(key))
+            ):
                 continue
             try:
                 self.catalog.add([tools.jobs.run(index_pack, self.tenant, key)])

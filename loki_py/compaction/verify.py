@@ -3,14 +3,17 @@
 `findings_of` only reads. Blocking; for the command line.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 
+from loki_py.base.runtime.clock import SystemClock
+from loki_py.compaction.audit import drop_packs, unlisted_packs
 from loki_py.compaction.catalog import Catalog, FileSummary, folder_of, pack_keys_of
 from loki_py.compaction.index_jobs import copy_index, index_pack
 from loki_py.compaction.workspace import Workspace
-from loki_py.deletion.store import DeleteStore
+from loki_py.deletion.requests import RequestState
+from loki_py.deletion.store import DeleteStore, RequestsLost, marker_of
 from loki_py.errors import (
     CorruptData,
     DataUnreadable,
@@ -19,9 +22,12 @@ from loki_py.errors import (
     UnknownVersion,
 )
 from loki_py.index.files import decode_index_file
+from loki_py.model.losses import Loss, Span, losses_of_packs, marked_in, markers_prefix
+from loki_py.model.tombstones import FIRST_NS
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.confirmed import has_object, read_listed
 from loki_py.storage.inventory import decode_pack, keys_of, problem_of, read_entry
+from loki_py.storage.ledger import Ledger
 from loki_py.storage.removal import Reason, remove_object
 
 _REBUILD = "stop the store and run `loki-py index rebuild`"
@@ -39,6 +45,9 @@ _BY_UNDOING = (
     "it away if it exists"
 )
 _BY_INDEXING = f"wait until the compactor indexes it after 10 minutes, or {_REBUILD}"
+
+_REPORTED = RequestState.CANCELLED, RequestState.LOST
+"""With one of these markers, a request needs no finding about its other objects."""
 
 _Errors = dict[str, CorruptData | ObjectNotFound]
 
@@ -110,10 +119,20 @@ class CheckedCatalog:
         return found
 
 
-def findings_of(store: ObjectStore, tenant: str, on_pack: OnPack) -> list[Finding]:
+def findings_of(
+    store: ObjectStore,
+    tenant: str,
+    on_pack: OnPack,
+    ledger: Ledger | None = None,
+    *,
+    retained_from_ns: Callable[[], int] = lambda: FIRST_NS,
+) -> list[Finding]:
     """Decode the delete requests, index files and live packs; return what is wrong.
 
     The store may be in use: the index is read again before a pack is reported.
+
+    Args:
+        retained_from_ns: returns the timestamp before which no entry is missed.
 
     Raises: Unavailable.
     """
@@ -133,17 +152,23 @@ def findings_of(store: ObjectStore, tenant: str, on_pack: OnPack) -> list[Findin
         except (CorruptData, ObjectNotFound) as error:
             errors[key] = error
         on_pack(done_bytes, total_bytes)
+    ledger = ledger or Ledger(store, SystemClock())
+    expected = _expected_of(ledger, tenant)
     listing = CheckedCatalog.of(store, tenant)
+    lost = _lost_packs(ledger, tenant, listing.catalog, expected, retained_from_ns)
     return [
-        *_of_requests(store, tenant),
+        *_of_requests(ledger, tenant, retained_from_ns),
+        *(Finding(each.message, each.remedy) for each in losses_of_packs(lost)),
         *_of_index(listing),
         *_of_live_packs(listing.catalog, errors),
         *_of_strays(sorted({*strays} & {*listing.catalog.unindexed()}), errors),
     ]
 
 
-def rebuild_index(space: Workspace, tenant: str) -> Iterator[RebuiltDay]:
-    """Index all packs that lack an index file, and remove missing packs from the index.
+def rebuild_index(
+    space: Workspace, tenant: str, ledger: Ledger | None = None
+) -> Iterator[RebuiltDay]:
+    """Index all packs that lack an index file, and accept the loss of missing packs.
 
     Nothing else may write to the store. A damaged index file stays while any pack is
     unreadable, since that file may be the only record of what is missing.
@@ -152,6 +177,7 @@ def rebuild_index(space: Workspace, tenant: str) -> Iterator[RebuiltDay]:
     """
     store, listing = space.store, CheckedCatalog.of(space.store, tenant)
     catalog, problems = listing.catalog, {}
+    ledger = ledger or Ledger(store, space.clock)
     for key, error in listing.errors.items():
         if isinstance(error, UnknownVersion):
             raise UnknownVersion(problem_of(key, error))
@@ -166,9 +192,20 @@ def rebuild_index(space: Workspace, tenant: str) -> Iterator[RebuiltDay]:
     unlisted = sorted(pack_keys_of(catalog.files.values()) - catalog.packs)
     catalog.packs.update(key for key in unlisted if has_object(store, key))
     lost: set[str] = set()
-    while file := next(_incomplete(catalog), None):
-        lost |= pack_keys_of([file]) - catalog.packs
-        _drop_lost_packs(space, catalog, file)
+    while absent := pack_keys_of(catalog.live()) - catalog.packs:
+        lost |= absent
+        drop_packs(
+            store,
+            partial(copy_index, space),
+            catalog,
+            absent,
+            partial(ledger.remove, tenant),
+        )
+    expected = unlisted_packs(catalog, _expected_of(ledger, tenant))
+    lost |= ledger.vanished(tenant, expected)
+    ledger.remove(tenant, lost)
+    for marker in sorted(marked_in(store.list(markers_prefix(tenant)))):
+        remove_object(store, marker, Reason.REPLACED)
     days = [folder_of(key) for key in pack_keys_of(catalog.live())]
     for day in sorted({*days, *map(folder_of, [*problems, *lost])}):
         gone = sorted(key for key in lost if folder_of(key) == day)
@@ -176,32 +213,57 @@ def rebuild_index(space: Workspace, tenant: str) -> Iterator[RebuiltDay]:
         yield RebuiltDay(day, days.count(day), gone, own)
 
 
-def _incomplete(catalog: Catalog) -> Iterator[FileSummary]:
-    return (f for f in catalog.live() if not pack_keys_of([f]) <= catalog.packs)
+def losses_in(
+    ledger: Ledger, tenant: str, *, retained_from_ns: Callable[[], int]
+) -> list[Loss]:
+    """Return the losses of packs that no index file lists. Raises: Unavailable."""
+    expected = _expected_of(ledger, tenant)
+    catalog = CheckedCatalog.of(ledger.store, tenant).catalog
+    return losses_of_packs(
+        _lost_packs(ledger, tenant, catalog, expected, retained_from_ns)
+    )
 
 
-def _drop_lost_packs(space: Workspace, catalog: Catalog, file: FileSummary) -> None:
-    """Swap an index file for a copy without its missing packs, and undo its merge.
-
-    The copy hides no files, so the remaining sources of that merge become live again.
-    """
-    merges = [
-        m for m in catalog.open_merges() if m.merge and file.key in m.merge.siblings
-    ]
-    for old in (*merges, file):
-        lost = pack_keys_of([old]) - catalog.packs
-        if len(lost) < len(old.packs) and old.key not in catalog.replaced():
-            catalog.add([copy_index(space, old.key, lost)])
-        remove_object(space.store, old.key, Reason.REPLACED)
-        catalog.remove(old.key)
+def _expected_of(ledger: Ledger, tenant: str) -> dict[str, Span]:
+    marked = marked_in(ledger.store.list(markers_prefix(tenant))).values()
+    return ledger.read(tenant).of_kind("packs") | dict(marked)
 
 
-def _of_requests(store: ObjectStore, tenant: str) -> Iterator[Finding]:
+def _lost_packs(
+    ledger: Ledger,
+    tenant: str,
+    catalog: Catalog,
+    expected: Mapping[str, Span],
+    retained_from_ns: Callable[[], int],
+) -> dict[str, Span]:
+    live, unlisted = pack_keys_of(catalog.live()), unlisted_packs(catalog, expected)
+    keys = (
+        k for k in unlisted.keys() - live if unlisted[k].end_ns > retained_from_ns()
+    )
+    return {key: unlisted[key] for key in ledger.vanished(tenant, keys)}
+
+
+def _of_requests(
+    ledger: Ledger, tenant: str, retained_from_ns: Callable[[], int]
+) -> Iterator[Finding]:
+    requests, expected = (
+        DeleteStore(ledger.store),
+        ledger.read(tenant).of_kind("deletes"),
+    )
+    listed = requests.keys(tenant)
+    unlisted = (
+        k for k in expected.keys() - listed if expected[k].end_ns > retained_from_ns()
+    )
+    for key in sorted(ledger.vanished(tenant, unlisted)):
+        if listed.isdisjoint(marker_of(key, state) for state in _REPORTED):
+            repair = "copy it back from a backup, or start the store and see its status"
+            yield Finding(f"{key} has vanished", repair)
     try:
-        DeleteStore(store).list(tenant)
+        requests.list(tenant)
+    except RequestsLost as lost:
+        yield from (Finding(each.message, each.remedy) for each in lost.losses)
     except DataUnreadable as error:
-        repair = "copy it back from a backup, or run `loki-py delete cancel --force ID`"
-        yield Finding(str(error), repair)
+        yield Finding(str(error), _UPGRADE)
 
 
 def _of_index(listing: CheckedCatalog) -> Iterator[Finding]:

@@ -374,13 +374,16 @@ class CompactorConfig(Section):
 
 
 class DiskConfig(Section):
-    """`storage`: how much of its disk one process may use.
+    """`storage`: what may remove old objects, besides retention.
 
     Attributes:
         disk_share_max: beyond this share, the oldest days are deleted; 0 for no limit.
+        object_lifetime_ns: the age from which a lifecycle rule of the bucket deletes
+            objects; older ones are no loss if they vanish. 0 if there is no such rule.
     """
 
     disk_share_max: float = Field(0.0, ge=0, le=1)
+    object_lifetime_ns: DurationNs = Field(0, alias="objects_expire_after")
 
 
 class FrontendConfig(Section):

@@ -20,6 +20,8 @@ from loki_py.datadir.store_record import OBJECTS, RECORDS
 from loki_py.ingester.wal.segment_file import segment_numbers
 from loki_py.storage.identity import FOLDER
 
+WAY_BACK = "mount its volume, correct the configuration or restore a backup"
+
 _RECORD = re.compile(rf"(wal|blocks|{OBJECTS})-({ULID_PATTERN})")
 _MARK = re.compile(rf"volume-({ULID_PATTERN})")
 
@@ -75,9 +77,13 @@ class Record:
     @property
     def remedy(self) -> str:
         return (
-            "mount its volume, correct the configuration or restore a backup; or, to "
-            f"go on without its entries, delete {self.path} and start again"
+            f"{WAY_BACK}; or, to go on without its entries, delete {self.path} and "
+            "start again"
         )
+
+    def forget(self) -> None:
+        self.path.unlink(missing_ok=True)
+        sync_folder(self.path.parent)
 
 
 class Volumes:
@@ -91,19 +97,16 @@ class Volumes:
     def missing(self) -> list[Record]:
         return [each for each in self._records() if each.is_missing]
 
-    def open(self, new_id: str) -> tuple[str, ...]:
-        """Record the local folders in use; return a warning for each missing one."""
-        warnings = []
-        for record in (each for each in self.missing() if each.name != OBJECTS):
-            log.error("a volume is missing", reason=record.problem)
-            warnings += [f"entries may be missing: {record.problem}; {record.remedy}"]
+    def open(self, new_id: str) -> list[Record]:
+        """Record the local folders in use; return the records of missing ones."""
+        missing = [each for each in self.missing() if each.name != OBJECTS]
         for name in ("wal", "blocks"):
             folder = self._folders[name]
             try:
                 self._record(name, folder, new_id)
             except OSError as error:  # a full disk must not stop what frees it
                 log.warning("volume not recorded", path=str(folder), reason=str(error))
-        return tuple(warnings)
+        return missing
 
     def close(self, *, is_flushed: bool) -> None:
         """Forget the folders that the stopped ingester has left no entries in."""
@@ -112,8 +115,7 @@ class Volumes:
         try:
             for record in self._records():
                 if is_empty.get(record.name) and not record.is_missing:
-                    record.path.unlink()
-                    sync_folder(record.path.parent)
+                    record.forget()
         except OSError as error:
             log.warning("volume still recorded", reason=str(error))
 

@@ -81,6 +81,7 @@ class ActiveTombstones:
         self._overrides = overrides
         self._clock = clock
         self._tenants = Lru[_CachedTombstones](TENANTS_MAX)
+        self._changed_ns = Lru[int](TENANTS_MAX)
         self._retention_of = lru_cache(TENANTS_MAX)(retention_of)
 
     def of(self, tenant: str) -> Tombstones:
@@ -98,7 +99,15 @@ class ActiveTombstones:
             return NO_TOMBSTONES
         return Tombstones(requests, retention, self._clock.now_ns())
 
-    def is_prepared(self, tenant: str) -> bool:
+    def has_changed(self, tenant: str, *, within_ns: int) -> bool:
+        """Return whether a change of this very tenant was announced so recently."""
+        changed_ns = self._changed_ns.get(tenant)
+        return (
+            changed_ns is not None
+            and self._clock.monotonic_ns() - changed_ns <= within_ns
+        )
+
+    def is_prepared(self, tenant: str, *, age_ns_max: int = REFRESH_NS) -> bool:
         """Return whether the tenant's cached requests are up to date."""
         cached = self._tenants.get(tenant)
         if cached is None or cached.listed_ns is None:
@@ -106,7 +115,7 @@ class ActiveTombstones:
         retention = self._retention_of(self._overrides.limits_of(tenant))
         if self._needs_acceptance(retention) and cached.retention[0] != retention:
             return False
-        return self._clock.monotonic_ns() - cached.listed_ns < REFRESH_NS
+        return self._clock.monotonic_ns() - cached.listed_ns < age_ns_max
 
     async def prepare(self, tenant: str) -> None:
         """List the tenant's requests unless the cached requests are up to date.
@@ -128,6 +137,8 @@ class ActiveTombstones:
 
     def changed(self, tenant: str | None = None) -> None:
         """Have the next query of a tenant, or of each, list its requests again."""
+        if tenant:
+            self._changed_ns.put(tenant, self._clock.monotonic_ns())
         chosen = [self._tenants.get(tenant)] if tenant else self._tenants.values()
         for cached in filter(None, chosen):
             cached.change()

@@ -31,6 +31,7 @@ class RequestState(Enum):
     CANCELLED = "cancelled"
     PROCESSED = "processed"
     ERASED = "erased"  # only a marker; the request is still listed as processed
+    LOST = "lost"  # only a marker; it keeps the request listed without its file
 
 
 class DeleteRequest(msgspec.Struct, frozen=True, kw_only=True):

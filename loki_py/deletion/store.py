@@ -4,6 +4,7 @@
     <tenant>/deletes/<ulid>-<id>.cancelled    it has no effect any more
     <tenant>/deletes/<ulid>-<id>.processed    its entries are in no live file
     <tenant>/deletes/<ulid>-<id>.erased       the hidden files are destroyed too
+    <tenant>/deletes/<ulid>-<id>.lost         its file had vanished
 
 Keys ascend with the time of the requests, and a listing shows the state of each.
 
@@ -16,6 +17,7 @@ from collections.abc import Collection, Mapping, Sequence
 
 from loki_py.base.encoding.ulid import created_ns_of
 from loki_py.base.runtime.clock import new_ulid
+from loki_py.base.runtime.logs import logger_of
 from loki_py.base.time_units import NS_PER_S
 from loki_py.deletion.requests import (
     DeleteRequest,
@@ -31,16 +33,37 @@ from loki_py.errors import (
     ObjectNotFound,
     UnknownVersion,
 )
+from loki_py.model.losses import Loss, Span
 from loki_py.model.object_keys import prefix_of
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.confirmed import put_confirmed
+from loki_py.storage.ledger import Ledger
 
 REQUESTS_MAX = 10_000
 """Limit on a tenant's requests that are not cancelled, as every query checks them."""
 
 _ID_BYTES = 4
 _ORDER_NS = NS_PER_S
-_NAME = re.compile(r"[0-9A-Z]{26}-[0-9a-f]{8}\.(request|cancelled|processed|erased)")
+_NAME = re.compile(
+    r"[0-9A-Z]{26}-[0-9a-f]{8}\.(request|cancelled|processed|erased|lost)"
+)
+
+log = logger_of("storage")
+
+
+class RequestsLost(DataUnreadable):
+    """Delete requests are gone or damaged. No response, even a partial one, is safe.
+
+    Attributes:
+        losses: one for each request.
+    """
+
+    losses: Sequence[Loss] = ()
+
+
+def span_of(key: str) -> Span:
+    """Return the timestamps that a request may concern, as far as its key shows."""
+    return Span(end_ns=created_ns_of(key.rpartition("/")[2]) + _ORDER_NS)
 
 
 def marker_of(key: str, state: RequestState) -> str:
@@ -67,9 +90,13 @@ class DeleteStore:
 
     Request files never change, so each file is read once and then cached for as long as
     its request is listed.
+
+    Args:
+        ledger: gets each new object. In a directory, it also completes each listing.
     """
 
-    def __init__(self, store: ObjectStore) -> None:
+    def __init__(self, store: ObjectStore, ledger: Ledger | None = None) -> None:
+        self._ledger = ledger
         self._store = store
         self._read: dict[str, dict[str, DeleteRequest]] = {}
 
@@ -102,17 +129,13 @@ class DeleteStore:
             created_ns=max(now_ns, created_ns_of(ulid)),
         )
         name = f"{ulid}-{request.id}.{RequestState.RECEIVED.value}"
-        put_confirmed(
-            self._store,
-            f"{prefix_of(tenant, 'deletes')}{name}",
-            encode_request(request),
-        )
+        self._put(tenant, prefix_of(tenant, "deletes") + name, encode_request(request))
         return request
 
     def list(self, tenant: str) -> Sequence[ListedRequest]:
         """Return all requests that are not cancelled, the oldest first.
 
-        Raises: DataUnreadable if a file is damaged; Unavailable.
+        Raises: RequestsLost, Unavailable.
         """
         return self.list_with_erasing(tenant)[0]
 
@@ -124,20 +147,16 @@ class DeleteStore:
         Requests that earlier releases created for size limits are left out: they would
         hide later pushes, and the compactor applies the limits without them.
 
-        Raises: DataUnreadable if a file is damaged; Unavailable.
+        Raises: RequestsLost, Unavailable.
         """
         states = self._states(tenant)
         live = _live_of(states)
-        known = self._read.get(tenant, {})
-        read = {key: known.get(key) or self._get(key) for key in live}
-        self._read[tenant] = read
-        if not read:
-            self._read.pop(tenant, None)
+        read = self._requests_at(tenant, live)
         return (
             [
                 ListedRequest(read[k], state)
                 for k, state in live.items()
-                if not read[k].by
+                if k in read and not read[k].by
             ],
             frozenset(
                 id_of(key)
@@ -162,34 +181,90 @@ class DeleteStore:
         """Mark a request as cancelled or processed; unknown ids are ignored."""
         for key in self._live(tenant):
             if id_of(key) == request_id:
-                put_confirmed(self._store, marker_of(key, state), b"")
+                self._put(tenant, marker_of(key, state))
 
     def mark_erased(self, tenant: str, request_ids: Collection[str]) -> None:
         """Mark requests as erased, even if they were cancelled meanwhile."""
         for key in self._states(tenant):
             if id_of(key) in request_ids:
-                put_confirmed(self._store, marker_of(key, RequestState.ERASED), b"")
+                self._put(tenant, marker_of(key, RequestState.ERASED))
+
+    def cancel_lost(self, tenant: str, loss_id: str) -> bool:
+        """Cancel a request that cannot be read; return whether there is such a loss."""
+        try:
+            self.list(tenant)
+        except RequestsLost as lost:
+            if any(each.id == loss_id for each in lost.losses):
+                self.mark(tenant, loss_id.partition("/")[2], RequestState.CANCELLED)
+                return True
+        return False
+
+    def keys(self, tenant: str) -> set[str]:
+        """List the tenant's requests and markers."""
+        prefix = prefix_of(tenant, "deletes")
+        listed = self._store.list(prefix)
+        return {key for key in listed if _NAME.fullmatch(key.removeprefix(prefix))}
+
+    def put_back(self, tenant: str, key: str, listed: Collection[str]) -> None:
+        """Store a vanished object again, or else mark its request as lost."""
+        lost = marker_of(key, RequestState.LOST)
+        if request := self._read.get(tenant, {}).get(key):
+            self._put(tenant, key, encode_request(request))
+        elif key != marker_of(key, RequestState.RECEIVED):
+            self._put(tenant, key)
+        elif lost not in listed:
+            self._put(tenant, lost)
+        else:
+            return
+        log.error("an object of a delete request has vanished", key=key)
+
+    def _put(self, tenant: str, key: str, data: bytes = b"") -> None:
+        put_confirmed(self._store, key, data)
+        if self._ledger is not None:
+            self._ledger.keep(tenant, {key: span_of(key)})
 
     def _live(self, tenant: str) -> dict[str, RequestState]:
         return _live_of(self._states(tenant))
 
     def _states(self, tenant: str) -> dict[str, set[RequestState]]:
         """Return all states that each request has had, by its key, oldest first."""
-        states: dict[str, set[RequestState]] = {}
-        prefix = prefix_of(tenant, "deletes")
-        for key in self._store.list(prefix):
-            if name := _NAME.fullmatch(key.removeprefix(prefix)):
-                request = marker_of(key, RequestState.RECEIVED)
-                states.setdefault(request, set()).add(RequestState(name[1]))
+        keys, states = self.keys(tenant), dict[str, set[RequestState]]()
+        if self._ledger is not None:
+            keys.update(self._ledger.expected_locally(tenant, "deletes"))
+        for key in sorted(keys):
+            request = marker_of(key, RequestState.RECEIVED)
+            states.setdefault(request, set()).add(RequestState(key.rpartition(".")[2]))
         return states
 
-    def _get(self, key: str) -> DeleteRequest:
-        try:
-            return decode_request(self._store.get(key))
-        except UnknownVersion as error:
-            raise DataUnreadable(error.problem_of(f"delete request {key}")) from error
-        except (CorruptData, ObjectNotFound) as error:
-            raise DataUnreadable(
-                f"delete request {id_of(key)} cannot be read, so it is unknown what it "
-                f"deletes; cancel it to continue without it: {key}: {error}"
-            ) from error
+    def _requests_at(
+        self, tenant: str, keys: Collection[str]
+    ) -> dict[str, DeleteRequest]:
+        known, read, losses = self._read.get(tenant, {}), {}, []
+        for key in keys:
+            try:
+                read[key] = known.get(key) or decode_request(self._store.get(key))
+            except UnknownVersion as error:
+                problem = error.problem_of(f"delete request {key}")
+                raise DataUnreadable(problem) from error
+            except (CorruptData, ObjectNotFound) as error:
+                if not (self._ledger and self._ledger.may_expire(key)):
+                    losses.append(_loss_of(tenant, key, error))
+        self._read[tenant] = read
+        if not read:
+            self._read.pop(tenant, None)
+        if losses:
+            lost = RequestsLost(str(losses[0]))
+            lost.losses = losses
+            raise lost
+        return read
+
+
+def _loss_of(tenant: str, key: str, error: Exception) -> Loss:
+    return Loss(
+        f"{key.partition('/')[0]}/{id_of(key)}",
+        f"delete request {id_of(key)} cannot be read, so it is unknown what it "
+        f"deletes: {error}",
+        f"restore {key} from a backup",
+        tenant,
+        is_of_entries=False,
+    )

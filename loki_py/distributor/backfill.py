@@ -18,7 +18,7 @@ from loki_py.base.time_units import NS_PER_S
 from loki_py.cluster.protocols import EntrySink
 from loki_py.config.limits import Limits, Overrides
 from loki_py.deletion.active import ActiveTombstones
-from loki_py.distributor.hidden import hidden_counts
+from loki_py.distributor.hidden import hidden_parts
 from loki_py.distributor.metrics import DistributorMetrics
 from loki_py.distributor.preparation import Preparation, Received, parts_of
 from loki_py.distributor.refusals import Refusals
@@ -155,8 +155,8 @@ class Backfill:
         self._metrics.truncated(tenant, prepared.truncated_count)
         batch = prepared.joined.batch
         hidden = {
-            request.id if request else RETENTION: count
-            for request, count in hidden_counts(batch, tombstones)
+            request.id if request else RETENTION: len(entries)
+            for request, entries, _ in hidden_parts(batch, tombstones)
         }
         return batch, prepared.refusals or Refusals(), hidden
 

@@ -1,188 +1,188 @@
-"""Count and log stored entries that a delete request or retention hides at once.
+"""Refuse pushed entries that a delete request or retention would hide at once.
 
-Such a push gets 204, so the metric and the log are an operator's only sign of it. A
-push only compares its time range with the known tombstones. One background task lists
-delete requests and checks pushes against them; if the task falls behind, some pushes
-are not checked.
+Most pushes are only compared with the time ranges of the known tombstones. The others
+leave their group, and are checked entry by entry. A push does not depend on the object
+store: if the delete requests cannot be listed in time, the known ones apply.
+
+Used on one event loop.
 """
 
 import asyncio
-from collections import deque
-from dataclasses import dataclass, replace
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 
 import numpy as np
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
-from loki_py.base.runtime.lru import Lru
-from loki_py.base.runtime.metrics import TENANTS_MAX
-from loki_py.base.runtime.tasks import TaskService, in_own_thread, isolated
+from loki_py.base.runtime.scheduler import FairThreadPool
+from loki_py.base.runtime.tasks import Tasks
 from loki_py.base.time_units import MINUTE_NS, NS_PER_S
-from loki_py.cluster.protocols import PushResult
+from loki_py.cluster.protocols import Discard
 from loki_py.deletion.active import ActiveTombstones
-from loki_py.distributor.metrics import DistributorMetrics
+from loki_py.distributor import refusals
+from loki_py.distributor.pending import PendingPush
+from loki_py.distributor.preparation import Prepared
+from loki_py.distributor.refusals import Refusals
 from loki_py.errors import LokiError
 from loki_py.model.batch import EntryBatch
-from loki_py.model.group_batch import GroupBatch
+from loki_py.model.joined_batch import JoinedBatch
 from loki_py.model.tombstones import Tombstone, Tombstones
 from loki_py.scan.scopes import END_NS
 
 LATE_NS = 10 * NS_PER_S
-"""Only pushes with entries older than this trigger a listing of delete requests.
+"""A younger entry causes no listing of delete requests, unless one was just created.
 
-A delete request's range never ends in the future, so only a request created within this
-time could hide a younger entry.
+The range of a request never ends in the future.
 """
 
+KNOWN_NS = 10 * MINUTE_NS
+"""How long a listing serves pushes. A new request is announced to all processes."""
+
+LISTING_S_MAX = 2.0
+"""How long a push waits for a listing."""
+
+LISTINGS_MAX = 8
+"""How many tenants are listed at once; after an outage, all of them send late lines."""
+
 RETRY_NS = MINUTE_NS
-"""After a listing has failed, it is not retried for this long."""
+"""After a listing has failed or was slow, no push waits for one for this long."""
 
-LISTING_NS = NS_PER_S
-LISTINGS_AT_ONCE = 10
-"""On average there is at most one listing per LISTING_NS. After an outage the agents of
-all tenants send late entries, and must not cause as many requests to the bucket."""
-
-WAITING_BYTES_MAX = 32 << 20
-PUSH_BYTES_MIN = 4 << 10
-"""The pushes that wait to be checked may take WAITING_BYTES_MAX in total. Each counts
-as at least PUSH_BYTES_MIN."""
-
-LOG_NS = 5 * MINUTE_NS
-"""The minimum time between warnings about one tenant's delete request or retention."""
+THREADS_COUNT = 2
 
 log = logger_of("distributor")
 
 
-@dataclass(frozen=True, slots=True)
-class _Unchecked:
-    tenant: str
-    batch: EntryBatch
-    refused: tuple[int, ...]
-    size_bytes: int
+class HiddenEntries:
+    """Finds the entries that no query would return."""
 
-
-class HiddenEntries(TaskService):
-    """Counts hidden entries; used on one event loop."""
-
-    def __init__(
-        self,
-        tombstones: ActiveTombstones,
-        metrics: DistributorMetrics,
-        clock: Clock,
-    ) -> None:
+    def __init__(self, tombstones: ActiveTombstones, clock: Clock) -> None:
         self._tombstones = tombstones
-        self._metrics = metrics
         self._clock = clock
-        self._waiting: deque[_Unchecked] = deque()
-        self._waiting_bytes = 0
-        self._added = asyncio.Event()
-        self._next_listing_ns = clock.monotonic_ns() - LISTINGS_AT_ONCE * LISTING_NS
-        self._logged_ns = Lru[int](TENANTS_MAX)
+        self._retry_ns = clock.monotonic_ns()
+        self._listings = Tasks()
+        self._slots = asyncio.Semaphore(LISTINGS_MAX)
+        self._threads = FairThreadPool(THREADS_COUNT, each_max=1, name="hidden-entries")
 
-    def note(self, group: GroupBatch, result: PushResult) -> None:
-        """Queue those parts of a written group that a tombstone may cover."""
-        times = group.rows.timestamp_ns
-        starts = group.row_edges[:-1]
+    def suspects(self, pushes: Sequence[PendingPush]) -> list[PendingPush]:
+        """Return those pushes of one batch that may have such entries."""
+        joined = pushes[0].unwritten[0].joined
+        of_all_ns = int(joined.batch.timestamp_ns.min())
         late_ns = self._clock.now_ns() - LATE_NS
-        for part, oldest_ns in enumerate(np.minimum.reduceat(times, starts).tolist()):
-            tenant = group.tenants[part]
-            if (oldest_ns < late_ns and self._needs_listing(tenant)) or (
-                (tombstones := self._tombstones.of(tenant))
-                and tombstones.within(start_ns=oldest_ns, end_ns=END_NS)
-            ):
-                self._queue(group, part, result)
 
-    def _queue(self, group: GroupBatch, part: int, result: PushResult) -> None:
-        if self._waiting_bytes >= WAITING_BYTES_MAX:
-            return
-        batch = group.batch_of(part)
-        size_bytes = batch.total_line_bytes() + batch.total_metadata_bytes()
-        size_bytes = max(size_bytes, PUSH_BYTES_MIN)
-        refused = tuple(n - group.stream_edges[part] for n in result.rejected)
-        self._waiting.append(
-            _Unchecked(group.tenants[part], batch, refused, size_bytes)
-        )
-        self._waiting_bytes += size_bytes
-        self._added.set()
+        def is_suspect(pending: PendingPush) -> bool:
+            tenant = pending.push.sender.tenant
+            is_alone = len(pending.unwritten) == 1
+            if is_alone and not self._may_hide(tenant, of_all_ns, late_ns):
+                return False
+            return self._may_hide(tenant, _oldest_ns_of(pending), late_ns)
 
-    def _needs_listing(self, tenant: str) -> bool:
-        is_allowed = self._clock.monotonic_ns() >= self._next_listing_ns
-        return is_allowed and not self._tombstones.is_prepared(tenant)
+        return [*filter(is_suspect, pushes)]
 
-    def _tombstones_of(self, tenant: str, batch: EntryBatch) -> Tombstones:
-        tombstones = self._tombstones.of(tenant)
-        times = batch.timestamp_ns
-        if not (tombstones and len(times)):
-            return Tombstones()
-        return tombstones.within(start_ns=int(times.min()), end_ns=int(times.max()) + 1)
+    async def refuse(self, pending: PendingPush) -> list[tuple[Discard, str]]:
+        """Move a push's hidden entries to its refusals; return their discards."""
+        tenant = pending.push.sender.tenant
+        if self._needs_listing(tenant, is_late=True):
+            listing = self._listings.start(self._list(tenant))
+            if not (await asyncio.wait([listing], timeout=LISTING_S_MAX))[0]:
+                self._retry_ns = self._clock.monotonic_ns() + RETRY_NS
+        start_ns, discards = _oldest_ns_of(pending), list[tuple[Discard, str]]()
+        if found := self._tombstones.of(tenant).within(
+            start_ns=start_ns, end_ns=END_NS
+        ):
+            check = partial(_without_hidden, tenant, [*pending.unwritten], found)
+            checking = self._threads.of(tenant).submit(check)
+            parts, discards = await asyncio.wrap_future(checking)
+            pending.unwritten.clear()
+            pending.note_prepared(parts)
+        return discards
 
-    async def _run(self) -> None:
-        while True:
-            await self._added.wait()
-            self._added.clear()
-            while self._waiting:
-                with isolated("hidden-entries"):
-                    await self._check(self._waiting[0])
-                self._waiting_bytes -= self._waiting.popleft().size_bytes
+    def _may_hide(self, tenant: str, oldest_ns: int, late_ns: int) -> bool:
+        if self._needs_listing(tenant, is_late=oldest_ns < late_ns):
+            return True
+        known = self._tombstones.of(tenant)
+        return bool(known and known.within(start_ns=oldest_ns, end_ns=END_NS))
 
-    async def _check(self, push: _Unchecked) -> None:
-        if self._needs_listing(push.tenant):
-            earliest_ns = self._clock.monotonic_ns() - LISTINGS_AT_ONCE * LISTING_NS
-            self._next_listing_ns = max(self._next_listing_ns, earliest_ns) + LISTING_NS
+    def _needs_listing(self, tenant: str, *, is_late: bool) -> bool:
+        known = self._tombstones
+        if not (is_late or known.has_changed(tenant, within_ns=LATE_NS)):
+            return False
+        is_outdated = not known.is_prepared(tenant, age_ns_max=KNOWN_NS)
+        return is_outdated and self._clock.monotonic_ns() >= self._retry_ns
+
+    async def _list(self, tenant: str) -> None:
+        async with self._slots:
             try:
-                await self._tombstones.prepare(push.tenant)
+                if self._clock.monotonic_ns() >= self._retry_ns:
+                    await self._tombstones.prepare(tenant)
             except (LokiError, OSError) as error:
-                self._next_listing_ns = self._clock.monotonic_ns() + RETRY_NS
+                self._retry_ns = self._clock.monotonic_ns() + RETRY_NS
                 log.warning("delete requests cannot be listed", reason=str(error))
-        if tombstones := self._tombstones_of(push.tenant, push.batch):
-            batch = push.batch.filter(~np.isin(push.batch.stream, push.refused))
-            count = partial(hidden_counts, batch, tombstones)
-            for request, entries in await in_own_thread(count, name="hidden-entries"):
-                self._report(push.tenant, request, entries)
-
-    def _report(self, tenant: str, request: Tombstone | None, entries: int) -> None:
-        reason = "retention" if request is None else "delete_request"
-        self._metrics.hidden(tenant, reason, entries)
-        cause = (tenant, request and request.id)
-        now_ns = self._clock.monotonic_ns()
-        logged_ns = self._logged_ns.get(cause)
-        if logged_ns is not None and now_ns - logged_ns < LOG_NS:
-            return
-        self._logged_ns.put(cause, now_ns)
-        if request is None:
-            log.warning(
-                "pushed entries are older than the retention period, and hidden",
-                tenant=tenant,
-                entries=entries,
-                remedy="raise retention_period or retention_stream",
-            )
-            return
-        log.warning(
-            "pushed entries are hidden by a delete request",
-            tenant=tenant,
-            entries=entries,
-            request_id=request.id,
-            remedy=f"DELETE /loki/api/v1/delete?request_id={request.id}&force=true",
-        )
 
 
-def hidden_counts(
+def hidden_parts(
     batch: EntryBatch, tombstones: Tombstones
-) -> list[tuple[Tombstone | None, int]]:
-    """Count the entries hidden by each delete request, and by retention (as None).
+) -> Iterator[tuple[Tombstone | None, EntryBatch, EntryBatch]]:
+    """Yield each cause that hides entries, those entries, and the remaining ones.
 
-    An entry is counted only for the first cause that hides it.
+    A cause is a delete request, or None for retention. The first of several counts.
     """
     causes: list[tuple[Tombstone | None, Tombstones]] = [
         *((request, Tombstones((request,))) for request in tombstones.requests),
         (None, replace(tombstones, requests=())),
     ]
-    counts = []
     for request, alone in causes:
         if alone and len(batch):
             is_visible = alone.over(batch.streams).live(batch)
-            if count := len(batch) - int(np.count_nonzero(is_visible)):
-                counts.append((request, count))
-                batch = batch.filter(is_visible)
-    return counts
+            if not is_visible.all():
+                hidden, batch = batch.filter(~is_visible), batch.filter(is_visible)
+                yield request, hidden, batch
+
+
+def _oldest_ns_of(pending: PendingPush) -> int:
+    times = (
+        part.joined.batch.timestamp_ns[
+            slice(*part.joined.row_edges[part.position : part.position + 2])
+        ]
+        for part in pending.unwritten
+    )
+    return min(int(each.min(initial=END_NS)) for each in times)
+
+
+def _without_hidden(
+    tenant: str, parts: Sequence[Prepared], tombstones: Tombstones
+) -> tuple[list[Prepared], list[tuple[Discard, str]]]:
+    """Return what remains of the parts, and the discards."""
+    checked, discards = [], []
+    for part in parts:
+        causes = [*hidden_parts(part.joined.batch_of(part.position), tombstones)]
+        if not (causes and part.tenants):  # see `Prepared.unchecked`
+            checked.append(part)
+            continue
+        found, batch = Refusals(), causes[-1][-1]
+        for request, hidden, _ in causes:
+            _refuse(found, _with_used_streams(hidden), request)
+        discards += found.discards
+        found.add(part.refusals or Refusals())
+        own = JoinedBatch.of(_with_used_streams(batch))
+        checked.append(
+            part._replace(joined=own, tenants=[tenant], position=0, refusals=found)
+        )
+    return checked, discards
+
+
+def _refuse(found: Refusals, hidden: EntryBatch, request: Tombstone | None) -> None:
+    reason, why = refusals.EXPIRED, "is older than the retention period"
+    if request is not None:
+        reason, why = refusals.DELETED, f"matches the delete request {request.id}"
+    discard = refusals.all_discarded(reason, hidden)
+    found.discards.append((replace(discard, detail=f"an entry {why}"), ""))
+    message = f"entry for stream '{refusals.shown(discard.example)}' {why}"
+    found.say(message, times=len(hidden))
+
+
+def _with_used_streams(batch: EntryBatch) -> EntryBatch:
+    used, stream = np.unique(batch.stream, return_inverse=True)
+    streams = [batch.streams[number] for number in used.tolist()]
+    return batch.with_streams(streams, stream.astype(np.uint32))

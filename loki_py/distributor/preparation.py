@@ -9,6 +9,7 @@ from operator import add
 from typing import NamedTuple
 
 import numpy as np
+import polars as pl
 import pyarrow as pa
 import pyarrow.compute as pc
 
@@ -26,8 +27,10 @@ from loki_py.distributor.validation import (
 )
 from loki_py.errors import ValidationFailed
 from loki_py.model.batch import (
+    SHADOWED_SUFFIX,
     EntryBatch,
     Rows,
+    add_column,
     has_empty,
     offsets_of,
     with_names_as_columns,
@@ -365,8 +368,8 @@ def _with_values(column: "pa.LargeStringArray") -> "pa.LargeStringArray":
 def with_plain_names(batch: EntryBatch) -> EntryBatch:
     """Return the batch with metadata names normalized to valid label names.
 
-    If two names normalize to the same name, each entry keeps the value of the first
-    name that it has. No value may be empty.
+    If two names normalize to the same name, the first that an entry has wins; see
+    `add_column`. No value may be empty.
 
     Raises: ValidationFailed if a name is empty.
     """
@@ -374,10 +377,7 @@ def with_plain_names(batch: EntryBatch) -> EntryBatch:
         return batch
     columns: dict[str, pa.LargeStringArray] = {}
     for name, values in batch.metadata.items():
-        plain = plain_name(name)
-        columns[plain] = (
-            pc.coalesce(columns[plain], values) if plain in columns else values
-        )
+        add_column(columns, plain_name(name), values, wins=False)
     renamed = replace(batch, metadata=columns, metadata_rest=_plain_rest(batch))
     return with_names_as_columns(renamed, columns)
 
@@ -402,10 +402,34 @@ def _plain_rest(batch: EntryBatch) -> "pa.MapArray | None":
         return rest
     plain = pa.array([plain_name(name) for name in odd.to_pylist()], odd.type)
     names = pc.coalesce(plain.take(pc.index_in(rest.keys, odd)), rest.keys)
-    offsets = np.asarray(rest.offsets)
-    codes = names[offsets[0] : offsets[-1]].dictionary_encode().indices.to_numpy()
-    keys = np.repeat(np.arange(len(rest)), np.diff(offsets)) * len(codes) + codes
-    is_first = np.zeros(len(keys), np.bool_)
-    is_first[np.unique(keys, return_index=True)[1]] = True
     renamed = pa.MapArray.from_arrays(rest.offsets, names, rest.items)
-    return with_pairs(renamed, is_first)
+    return _with_distinct_names(renamed)
+
+
+def _with_distinct_names(rest: "pa.MapArray") -> "pa.MapArray":
+    """Resolve the names that an entry has several times, as `add_column` does."""
+    offsets = np.asarray(rest.offsets)
+    used = slice(offsets[0], offsets[-1])
+    columns = (
+        np.repeat(np.arange(len(rest)), np.diff(offsets)),
+        rest.keys[used],
+        rest.items[used],
+    )
+    pairs = pl.DataFrame(dict(zip(("row", "name", "value"), columns, strict=True)))
+    pairs = pairs.with_columns(
+        is_new=pl.struct("row", "name", "value").is_first_distinct()
+    )
+    pairs = pairs.with_columns(rank=pl.col("is_new").cum_sum().over("row", "name") - 1)
+    suffixes = pc.binary_repeat(
+        pa.scalar(SHADOWED_SUFFIX, pa.large_string()),
+        pairs["rank"].to_numpy().astype(np.int64),
+    )
+    names = pc.binary_join_element_wise(
+        rest.keys[used], suffixes, pa.scalar("", pa.large_string())
+    )
+    is_kept = pairs.with_columns(name=pl.Series(names)).select(
+        pl.struct("row", "name").is_first_distinct() & pl.col("is_new")
+    )
+    own = pa.array(offsets - offsets[0], pa.int32())
+    renamed = pa.MapArray.from_arrays(own, names, rest.items[used])
+    return with_pairs(renamed, is_kept.to_series().to_numpy())

@@ -22,6 +22,8 @@ METADATA_DISALLOWED = "disallowed_structured_metadata"
 METADATA_TOO_LARGE = "structured_metadata_too_large"
 METADATA_TOO_MANY = "structured_metadata_too_many"
 RATE_LIMITED = "rate_limited"
+DELETED = "delete_request"
+EXPIRED = "retention"
 
 # These concern a whole request, so no entries are counted for them.
 INVALID_LABELS = "invalid_labels"

@@ -40,6 +40,16 @@ REMEDIES: Mapping[str, Remedy] = {
         f"{LIMITS}reject_old_samples_max_age",
         "Check the sender's clock and time format. `loki-py import` takes any age.",
     ),
+    refusals.EXPIRED: Remedy(
+        f"{LIMITS}retention_period",
+        "No query would return these lines. Raise the period, or that of their "
+        "retention_stream.",
+    ),
+    refusals.DELETED: Remedy(
+        "",
+        "No query would return these lines. To take them, run `loki-py delete cancel "
+        "--force ID`, and send them again.",
+    ),
     refusals.TOO_NEW: Remedy(
         f"{LIMITS}creation_grace_period",
         "Check the clocks and time zones of the sender and of the store.",

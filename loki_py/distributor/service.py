@@ -7,7 +7,8 @@ Owns threads; nothing to start or stop.
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Awaitable, Sequence
+from itertools import chain, filterfalse
 from typing import NoReturn
 
 from loki_py.base.runtime.clock import Clock
@@ -141,12 +142,28 @@ class Distributor:
 
     async def _replicate(self, pushes: list[PendingPush]) -> None:
         """Write the batches of a group at once; pushes of one format share a batch."""
-        writes = [self._write(sharing) for sharing in by_batch(unanswered(pushes))]
+        writes = [*chain(*map(self._writes_of, by_batch(unanswered(pushes))))]
         pushes.clear()  # a slow write must not keep the other pushes in memory
         if len(writes) == 1:
             await writes[0]  # `gather` would start a task for it
         else:
             await asyncio.gather(*writes)
+
+    def _writes_of(self, sharing: list[PendingPush]) -> list[Awaitable[None]]:
+        if not (suspects := self._hidden.suspects(sharing) if self._hidden else None):
+            return [self._write(sharing)]
+        others = [*filterfalse(set(suspects).__contains__, sharing)]
+        return [self._write(others), *map(self._write_visible, suspects)]
+
+    async def _write_visible(self, pending: PendingPush) -> None:
+        """Write a push alone, without the entries that tombstones would hide."""
+        assert self._hidden is not None
+        try:
+            discards = await self._hidden.refuse(pending)
+            self._metrics.discarded(pending.push.sender, discards)
+        except Exception as error:  # noqa: BLE001  # re-raised by the waiting push
+            pending.fail(error)
+        await self._write([pending])
 
     async def _write(self, pushes: Sequence[PendingPush]) -> None:
         """Send the ingesters a shared batch, or each part of a large push in turn."""
@@ -156,8 +173,6 @@ class Distributor:
                 # `decide` answers a tenant at its own quorum, or at the end.
                 result = await self._ingesters.push(write.group, write.decide)
                 write.decide(write.group.tenants, result)
-                if self._hidden is not None:
-                    self._hidden.note(write.group, result)
         except Exception as error:  # noqa: BLE001  # re-raised by the waiting pushes
             for pending in pushes:
                 pending.fail(error)

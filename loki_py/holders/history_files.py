@@ -12,6 +12,7 @@ from loki_py.errors import CorruptData
 from loki_py.holders import disk_id
 from loki_py.holders.desc import holders_in
 from loki_py.holders.history import History, decode_history, encode_history
+from loki_py.model.losses import Loss
 
 NAME = "cluster.json"
 
@@ -50,10 +51,10 @@ class HistoryFiles:
                 (folder / NAME).unlink()
                 sync_folder(folder)
 
-    def note_running_alone(self) -> tuple[str, ...]:
-        """Record that a single process uses a member's disk; return its warnings."""
+    def note_running_alone(self) -> Loss | None:
+        """Record that a single process uses a member's disk; `delete` ends the loss."""
         if not any((folder / disk_id.NAME).exists() for folder in self.folders):
-            return ()
+            return None
         self.read()
         try:
             if not self.stored.ran_alone:
@@ -65,14 +66,12 @@ class HistoryFiles:
             sync_folder(self.folders[0])
         own_id = self.stored.instance_id
         if not (others := sorted(holders_in(self.stored.keys).keys() - {own_id})):
-            return ()
-        warning = (
-            f"entries may be missing: ingester {own_id} runs alone, without the "
-            f"unflushed entries of {', '.join(others)}. Set common.ring.kvstore.store "
-            f"to etcd again; or, if the cluster is gone, delete {self} and restart"
+            return None
+        cause = (
+            f"ingester {own_id} runs alone, without the unflushed entries of "
+            f"{', '.join(others)}"
         )
-        log.warning("a single process uses the disk of a member", reason=warning)
-        return (warning,)
+        return Loss(NAME, cause, "set common.ring.kvstore.store to etcd again")
 
 
 def _read(path: Path) -> History:

@@ -8,6 +8,7 @@ marker waits for its former name.
 """
 
 from collections.abc import Callable, Collection, Mapping
+from dataclasses import replace
 from functools import partial
 from typing import TypeAlias
 
@@ -17,6 +18,7 @@ from loki_py.errors import ValidationFailed
 from loki_py.holders import repairs
 from loki_py.holders.desc import (
     Holder,
+    Holding,
     Key,
     Keys,
     RepairMarker,
@@ -141,6 +143,20 @@ class HolderKeys:
 
         await self._change(changes_of)
 
+    async def note_damage(self, own: InstanceDesc) -> None:
+        """Begin the repair for entries that this process has lost; its key stays."""
+
+        def changes_of(keys: Keys) -> Changes:
+            key = holders_in(keys).get(own.instance_id)
+            if key is None or key.holding is None:
+                raise KvUnavailable(f"{own.instance_id} has no holder key yet")
+            # Without a start time no claims apply; ours lack what we have lost.
+            entry = replace(key.entry, started_ns=0)
+            lost = Holder(entry, Holding(key.holding.placement))
+            return self._marker(lost, repairs.DAMAGED, keys)
+
+        await self._change(changes_of)
+
     async def sign(self, markers: Collection[str], signers: Collection[str]) -> None:
         """Record that `signers` have flushed; delete markers of finished repairs."""
 
@@ -157,7 +173,7 @@ class HolderKeys:
                 _log.info("repair ended", marker=name)
 
     async def accept(self, name: str) -> None:
-        """Clear the warning about a possible loss; a running repair continues.
+        """Accept a possible loss; a running repair continues.
 
         Raises: ValidationFailed if there is no such loss.
         """
@@ -249,4 +265,6 @@ def _names_of(disk_id: str, keys: Keys) -> set[str]:
 def _log_marker(name: str, marker: RepairMarker) -> None:
     _log.warning("repair began", marker=name, reason=repairs.event_of(marker))
     if marker.repair.lost_with:
-        _log.error("possible loss", marker=name, reason=repairs.warning_of(marker))
+        _log.error(
+            "possible loss", marker=name, reason=repairs.loss_of(name, marker).message
+        )

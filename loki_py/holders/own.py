@@ -6,10 +6,11 @@ stronger placement than the push has. Used on the event loop.
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from typing import Protocol
 
 from loki_py.base.runtime.clock import Clock, new_ulid
 from loki_py.base.runtime.logs import logger_of
@@ -24,6 +25,7 @@ from loki_py.holders.history_files import HistoryFiles
 from loki_py.holders.keys import Decide
 from loki_py.holders.ring import HolderRing
 from loki_py.holders.stamps import NOTICE_S
+from loki_py.model.losses import Loss
 from loki_py.ring.desc import Placement
 from loki_py.ring.kv.abc import KvUnavailable
 from loki_py.ring.lifecycler import Lifecycler
@@ -51,6 +53,14 @@ An example is entries that were written in single-process mode.
 log = logger_of("ring")
 
 
+class OwnLosses(Protocol):
+    """What the ingester has lost; see `ingester.losses`."""
+
+    def known(self) -> Sequence[Loss]: ...
+
+    def accept(self, losses: Sequence[Loss]) -> None: ...
+
+
 class OwnHolder:
     """Writes, refreshes and deletes the holder key of this process.
 
@@ -72,8 +82,11 @@ class OwnHolder:
         unflushed_since_ns: Callable[[], int | None],
         store_mark: Callable[[], str],
         rollbacks: Callable[[], int],
+        losses: OwnLosses,
         clock: Clock,
     ) -> None:
+        self._losses = losses
+        self._reported: Sequence[Loss] = ()  # that a marker stands for
         self.history = HistoryFiles(disk.folders)
         self._ring = ring
         self._lifecycler = lifecycler
@@ -91,7 +104,7 @@ class OwnHolder:
         self._was_key_lost = False
         self._history_ns = 0  # when a failed write of the history is repeated
         self._refresh_ns = 0  # when the next refresh is due, on the monotonic clock
-        self._writing = asyncio.Lock()
+        self._writing, self._reporting = asyncio.Lock(), asyncio.Lock()
 
     @property
     def is_registered(self) -> bool:
@@ -159,6 +172,25 @@ class OwnHolder:
                 since_ns = max(since_ns or 0, self._holding.since_ns)
                 holding = Holding(self._holding.placement, since_ns, self._disk.serial)
                 await self._write(partial(self._next_key, holding))
+        await self.report_losses()
+
+    async def report_losses(self) -> None:
+        """Have the ring repair what a damaged file held, as it does for a lost disk.
+
+        Until then, the ingester's responses report the loss.
+
+        Raises: Unavailable, CorruptData.
+        """
+        if self._holding is None or not self._losses.known():
+            return
+        async with self._reporting:
+            if not (losses := self._losses.known()):
+                return
+            if losses is not self._reported:
+                await self._ring.writes.note_damage(self._lifecycler.desc)
+                self._reported = losses
+            await asyncio.sleep(NOTICE_S)
+            await asyncio.to_thread(self._losses.accept, losses)
 
     async def admit(self) -> None:
         """Check that the holder key is written, so that calls may be served.
@@ -224,6 +256,7 @@ class OwnHolder:
                 # The stored key may belong to a previous disk. Register first, so that
                 # the loss of that disk is recorded for repair.
                 await self._register()
+            await self.report_losses()
             self._is_released = True
             await self._ring.writes.release(self._lifecycler.desc)
             try:

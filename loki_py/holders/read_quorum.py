@@ -63,7 +63,8 @@ class ReadSet:
         missing: instances that may hold entries and cannot respond.
         lost: the markers of running repairs.
         holders: the holder keys, by instance id.
-        warnings: messages about entries that may be permanently lost.
+        losses: the markers of entries that may have lost all copies, by name.
+        warnings: for all responses.
         why_empty: the error message to use if there are no instances.
     """
 
@@ -73,6 +74,7 @@ class ReadSet:
     holders: Mapping[str, Holder] = field(default_factory=dict)
     warnings: tuple[str, ...] = ()
     why_empty: str = "empty ring"
+    losses: Mapping[str, RepairMarker] = field(default_factory=dict)
 
 
 def read_set(

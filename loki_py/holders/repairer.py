@@ -82,6 +82,7 @@ class Repairer(TaskService):
         if not is_due or (own := self._own_entry()) is None:
             return
         await self.flush(own)
+        await holder.report_losses()  # a signature would say that nothing is lacking
         await asyncio.sleep(self.index_s)
         if markers:
             await self.ring.writes.sign(markers, {self.own_id})

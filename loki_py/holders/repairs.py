@@ -4,8 +4,8 @@ Entries that were stored on a quorum of disks now have fewer copies. The lost ho
 key becomes a *repair marker*, which reads count as a missing instance. Every other
 holder flushes its entries and then *signs* the marker. The last signature removes the
 marker, because the object store now has those entries. If several lost holders may
-have been the whole quorum of an entry, the marker stays as a warning until an operator
-accepts the loss.
+have been the whole quorum of an entry, the marker stays as a known loss until an
+operator accepts it.
 
 `keys` are the holder keys and markers of one ring, by name.
 """
@@ -27,15 +27,20 @@ from loki_py.holders.desc import (
     markers_in,
 )
 from loki_py.holders.read_quorum import may_be_quorum, placement_of
+from loki_py.model.losses import Loss
 from loki_py.ring.desc import InstanceState, Placement
+
+WAY_BACK = "send those entries again if you can"
 
 NEW_DISK = "new_disk"
 OLD_COPY = "old_copy"
 FORGOTTEN = "forgotten"
+DAMAGED = "damaged"
 CAUSES = {
     NEW_DISK: "returned with another disk",
     OLD_COPY: "returned with an old copy of its disk",
     FORGOTTEN: "was forgotten",
+    DAMAGED: "has a damaged WAL or block file",
 }
 
 
@@ -111,7 +116,7 @@ def renamed(marker: RepairMarker, *, old: str, new: str) -> RepairMarker:
 
 
 def accepted(marker: RepairMarker) -> RepairMarker:
-    """Return the marker with its warning about a possible loss cleared."""
+    """Return the marker without its possible loss."""
     return replace(marker, repair=structs.replace(marker.repair, lost_with=()))
 
 
@@ -121,16 +126,16 @@ def event_of(marker: RepairMarker) -> str:
     return f"ingester {marker.instance_id} {CAUSES.get(cause, cause)}"
 
 
-def warning_of(marker: RepairMarker) -> str:
-    """Return the warning that responses include about a possible loss."""
+def loss_of(name: str, marker: RepairMarker) -> Loss:
+    """Describe the marker of a possible loss."""
     since_ns = _since_ns_of(marker)
     until = print_time(marker.repair.began_ns)
     when = f"between {print_time(since_ns)} and" if since_ns else "before"
-    return (
-        f"entries pushed {when} {until} may be missing: the unflushed data of "
-        f"ingester {' and '.join(marker.repair.lost_with)} is lost, and no other copy "
-        "may exist"
+    cause = (
+        f"the unflushed data of ingester {' and '.join(marker.repair.lost_with)} is "
+        f"lost, and no other copy may exist of what was pushed {when} {until}"
     )
+    return Loss(name, cause, WAY_BACK)
 
 
 def _since_ns_of(holder: Key) -> int:

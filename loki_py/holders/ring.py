@@ -37,7 +37,7 @@ class HolderRing(RingWatcher):
 
     Attributes:
         writes: changes the holder keys.
-        warnings: further warnings for all responses, besides those of possible losses.
+        warnings: for all responses.
     """
 
     def __init__(self, kv: KvStore, settings: RingSettings, *, clock: Clock) -> None:
@@ -137,11 +137,11 @@ class HolderRing(RingWatcher):
         found = read_set(self.ring, holders, heartbeat_ns_max=timeout_ns)
         if len(holders) == len(keys) and not self.warnings:
             return found
-        losses = map(repairs.warning_of, repairs.losses_in(keys).values())
         return replace(
             found,
             lost=tuple(repairs.running_in(keys).values()),
-            warnings=(*losses, *self.warnings),
+            losses=repairs.losses_in(keys),
+            warnings=self.warnings,
         )
 
     def reason_not_ready(self) -> str | None:

@@ -73,7 +73,7 @@ def sources_of(
 def _objects(address: str, s3_endpoint: str) -> Iterator[Source]:
     bucket = NamedBucket(address, s3_endpoint=s3_endpoint)
     prefix = bucket.prefix
-    for each in bucket.objects(prefix):
+    for each in sorted(bucket.objects(prefix), key=lambda each: each.key):
         yield Source(
             address.removesuffix(prefix).removesuffix("/") + f"/{each.key}",
             each.size_bytes,

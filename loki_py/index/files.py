@@ -29,6 +29,7 @@ from loki_py.base.encoding.ulid import created_ns_of
 from loki_py.base.encoding.writer_options import PARQUET_OPTIONS
 from loki_py.errors import Undecodable, UnknownVersion
 from loki_py.model.chunk_refs import CHUNK_COLUMNS
+from loki_py.model.losses import Span
 from loki_py.model.object_keys import parts_of_key
 from loki_py.model.tombstones import Retention
 
@@ -113,6 +114,10 @@ class PackEntry:
     def newest_ns(self) -> int:
         return int(self.chunks["through"].to_numpy().max())
 
+    @property
+    def span(self) -> Span:
+        return Span(int(self.chunks["from"].to_numpy().min()), self.newest_ns + 1)
+
 
 class MergeRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """What a merge replaced and why, so that the merge can be verified later.
@@ -149,6 +154,7 @@ class IndexLinks:
     replaces: tuple[str, ...]
     siblings: tuple[str, ...]
     packs: tuple[str, ...]
+    replaced_packs: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -185,8 +191,8 @@ class IndexFile:
 
     @property
     def links(self) -> IndexLinks:
-        siblings = self.merge.siblings if self.merge else ()
-        return IndexLinks(self.replaces, siblings, tuple(p.key for p in self.packs))
+        merge, packs = self.merge or MergeRecord(), tuple(p.key for p in self.packs)
+        return IndexLinks(self.replaces, merge.siblings, packs, merge.packs)
 
 
 def encode_index_file(
@@ -270,6 +276,7 @@ def decode_index_links(data: "pa.Buffer | bytes") -> IndexLinks:
         tuple(json.loads(values[KEY_REPLACES])),
         merge.siblings if merge else (),
         tuple(keys[number].as_py() for number in np.unique(pack).tolist()),
+        merge.packs if merge else (),
     )
 
 

@@ -12,7 +12,7 @@ import numpy as np
 from loki_py.cluster.protocols import Selection
 from loki_py.errors import CorruptData
 from loki_py.ingester.blocks.fragments import fragment_size_of, fragments_of_files
-from loki_py.ingester.blocks.store import BlockStore
+from loki_py.ingester.blocks.store import BlockStore, LocalFile, TenantPart
 from loki_py.ingester.head.fragments import select_head, wanted_of
 from loki_py.ingester.head.generation import IngesterState
 from loki_py.ingester.head.stream_table import Refs
@@ -28,6 +28,7 @@ def select(
     scan: Scan,
     state: IngesterState,
     blocks: BlockStore,
+    files: list[tuple[LocalFile, TenantPart]],
     digests: DigestCache,
     run: str,
 ) -> Selection:
@@ -37,7 +38,6 @@ def select(
         return Selection([], changes=_changes_of_nothing(scan.since, run))
     refs = table.index.select(scan.matchers)
     wanted = wanted_of(table, refs, scan)
-    files = list(blocks.parts_of(tenant))
     size = fragment_size_of(scan)
     fragments, chunks, others = fragments_of_files(blocks, files, tenant, wanted, size)
     skipped = [others]
@@ -58,7 +58,7 @@ def select(
         fragments.reverse()
     return Selection(
         fragments,
-        blocks.packs_covered(tenant),
+        blocks.packs_covered(part for _, part in files),
         chunks,
         streams=wanted.streams,
         range_digests=partial(digests.range_digests_of, snapshot),

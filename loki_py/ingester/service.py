@@ -12,7 +12,9 @@ import asyncio
 import secrets
 import shutil
 from collections.abc import Collection, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 
 from loki_py.base.encoding.ulid import created_ns_of
@@ -31,6 +33,7 @@ from loki_py.cluster.protocols import (
 from loki_py.config.limits import Overrides
 from loki_py.config.schema import IngesterConfig
 from loki_py.deletion.removals import Removals
+from loki_py.errors import CopyDamaged
 from loki_py.ingester.admission import AdmissionRules, OwnershipOf, owns_everything
 from loki_py.ingester.blocks.cutter import Cutter, register
 from loki_py.ingester.blocks.damaged_files import DamagedFiles
@@ -48,6 +51,7 @@ from loki_py.ingester.flush.scheduler import (
 )
 from loki_py.ingester.head.generation import Generation, IngesterState
 from loki_py.ingester.intake import Claimant, Intake
+from loki_py.ingester.losses import LocalLosses
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.range_digests import DigestCache
 from loki_py.ingester.recovery import Replay, delete_cut_segments
@@ -61,9 +65,7 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Conditions
 from loki_py.scan.spec import Scan
 from loki_py.storage.abc import ObjectStore
-
-WAL_WARNINGS_MAX = 10
-"""The maximum number of quarantined WAL files that a response lists."""
+from loki_py.storage.ledger import Ledger
 
 TICK_SECONDS = 1.0
 """How often the age of the heads and the free disk space are checked."""
@@ -82,6 +84,7 @@ class IngesterSettings:
         index_lag_ns: how long queriers may take to notice a flush.
         erase_delay_ns: how long a damaged file stays if it may hold deleted lines.
         removals: says which entries of a lost flush are not uploaded again.
+        ledger: that of the object store.
     """
 
     instance_id: str
@@ -92,6 +95,7 @@ class IngesterSettings:
     index_lag_ns: int = 0
     erase_delay_ns: int = 0
     removals: Removals = field(default_factory=Removals)
+    ledger: Ledger | None = None
 
 
 class Ingester:
@@ -142,7 +146,11 @@ class Ingester:
             block_bytes=config.block_bytes_target,
         )
         self._flusher = Flusher(
-            store, settings.instance_id, settings.flush_folder, write_packs
+            store,
+            settings.instance_id,
+            settings.flush_folder,
+            write_packs,
+            settings.ledger,
         )
         self._listeners: list[OnFlushed] = []
         self._connect_flushes(FlushChecks(store, settings.removals, overrides, clock))
@@ -150,8 +158,8 @@ class Ingester:
             overrides, config.unordered_window_ns, config.chunk_idle_ns, ownership
         )
         self._connect_pushes()
-        self._wal_missing: tuple[str, ...] = ()
-        self.missing_elsewhere: tuple[str, ...] = ()
+        self.losses = LocalLosses(partial(_ahead_ns_max_of, overrides))
+        self._blocks.on_damaged = partial(self.losses.add_file, is_new=True)
         self._ticks: asyncio.Task[None] | None = None
         self.is_running = False
         self.flush_on_stop = config.flush_on_shutdown
@@ -229,9 +237,8 @@ class Ingester:
         return self._config.flush_on_shutdown
 
     @property
-    def missing(self) -> tuple[str, ...]:
-        """Warnings about entries in unreadable local files, or on other disks."""
-        return self._blocks.missing + self._wal_missing + self.missing_elsewhere
+    def has_losses(self) -> bool:
+        return bool(self.losses.known())
 
     @property
     def flush_error(self) -> str:
@@ -371,20 +378,33 @@ class Ingester:
 
     async def select(self, tenant: str, scan: Scan) -> Selection:
         """Return the fragments that match a scan; see `IngesterClient.select`."""
-        found = select(
-            tenant, scan, self._state, self._blocks, self._digests, self._run
-        )
-        return replace(found, missing=self.missing) if self.missing else found
+
+        def selected() -> Selection:
+            files = self._hot_tier.readable_parts(tenant)
+            return select(
+                tenant, scan, self._state, self._blocks, files, self._digests, self._run
+            )
+
+        found = None
+        for _ in self._blocks.files:
+            with suppress(CopyDamaged):  # the next attempt may do without that file
+                found = selected()
+                break
+        found = found or selected()
+        start_ns = (scan.since or scan).start_ns
+        missing = self.losses.warnings_of(tenant, start_ns, scan.end_ns)
+        return replace(found, missing=missing) if missing else found
 
     async def series(
         self, tenant: str, matchers: Conditions, *, start_ns: int, end_ns: int
     ) -> WithWarnings[Sequence[LabelSet]]:
         """Return matching label sets; see `IngesterClient.series`."""
         table = self._state.indexed_table_of(tenant)
+        missing = self.losses.warnings_of(tenant, start_ns, end_ns)
         if table is None:
-            return WithWarnings((), self.missing)
+            return WithWarnings((), missing)
         refs = table.select_held(matchers, start_ns=start_ns, end_ns=end_ns)
-        return WithWarnings(table.labels_of(refs), self.missing)
+        return WithWarnings(table.labels_of(refs), missing)
 
     async def labels(
         self,
@@ -397,13 +417,14 @@ class Ingester:
     ) -> WithWarnings[Collection[str]]:
         """Return label names, or values of one label; see `EntrySource.labels`."""
         table = self._state.indexed_table_of(tenant)
+        missing = self.losses.warnings_of(tenant, start_ns, end_ns)
         if table is None:
-            return WithWarnings((), self.missing)
+            return WithWarnings((), missing)
         selected = table.select_held(matchers, start_ns=start_ns, end_ns=end_ns)
         refs = None if len(selected) == len(table) else selected
         index = table.index
         found = index.names(refs) if name is None else index.values(name, refs)
-        return WithWarnings(found, self.missing)
+        return WithWarnings(found, missing)
 
     def tail(self, tenant: str) -> Subscription:
         """Subscribe to new durable entries; see `cluster.protocols.EntryFeed`."""
@@ -521,10 +542,8 @@ class Ingester:
             self._clock.now_ns(),
         )
         self._cutter.open_replayed(replayed.run(replay(wal_folder, stats)))
-        self._wal_missing = tuple(
-            f"unreadable bytes of the WAL are in {path.name}: entries may be missing"
-            for path in quarantined_copies(wal_folder)[:WAL_WARNINGS_MAX]
-        )
+        for path in (*self._blocks.quarantined(), *quarantined_copies(wal_folder)):
+            self.losses.add_file(path)
         for tenant, table in self._state.tables.items():
             table.recovered_ns = self._clock.now_ns()
             self._state.appended_ns.setdefault(tenant, table.recovered_ns)
@@ -543,3 +562,8 @@ class Ingester:
                 quarantined_bytes=stats.quarantined_bytes,
             )
         return segment_max
+
+
+def _ahead_ns_max_of(overrides: Overrides) -> int:
+    every = overrides.defaults, *overrides.tenants.values()
+    return max(limits.creation_grace_ns for limits in every)

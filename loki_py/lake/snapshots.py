@@ -46,7 +46,7 @@ def snapshots_of(store: ObjectStore, tenant: str) -> dict[str, list[SnapshotPart
     prefix = prefix_of(tenant, "lake") + "metadata/"
     parts = {part.value: part for part in SnapshotPart}
     found: dict[str, list[SnapshotPart]] = {}
-    for key in store.list(prefix):
+    for key in sorted(store.list(prefix)):
         name, _, suffix = key.removeprefix(prefix).partition(".")
         if suffix in parts and _NAME.fullmatch(name):
             found.setdefault(name, []).append(parts[suffix])

@@ -18,6 +18,9 @@ StreamIndex: TypeAlias = npt.NDArray[np.uint32]
 Timestamps: TypeAlias = npt.NDArray[np.int64]
 Rows: TypeAlias = npt.NDArray[np.int64]
 
+SHADOWED_SUFFIX = "_extracted"
+"""Added to a metadata name that an entry has twice; see `add_column`."""
+
 METADATA_COLUMNS_MAX = 100
 """How many structured-metadata names get a column; further names share a map."""
 
@@ -376,6 +379,28 @@ def _names_with_columns(names: Iterable[str]) -> list[str]:
     return ranked[:METADATA_COLUMNS_MAX]
 
 
+def add_column(
+    columns: dict[str, "pa.LargeStringArray"],
+    name: str,
+    values: "pa.LargeStringArray",
+    *,
+    wins: bool,
+) -> None:
+    """Add a metadata column; `wins` applies to the rows that have the name already.
+
+    If such a row has two different values, the other one is kept as `<name>_extracted`.
+    Otherwise two entries that differ only in that value would be stored as one.
+    """
+    while (known := columns.get(name)) is not None:  # each round is a longer name
+        first, second = (values, known) if wins else (known, values)
+        columns[name] = pc.coalesce(first, second)
+        if not pc.any(differs := pc.not_equal(first, second)).as_py():
+            return
+        values = pc.if_else(differs, second, pa.scalar(None, second.type))
+        name, wins = name + SHADOWED_SUFFIX, False
+    columns[name] = values
+
+
 def with_names_as_columns(batch: EntryBatch, names: Iterable[str]) -> EntryBatch:
     """Return the batch with these names moved from `metadata_rest` to columns.
 
@@ -388,11 +413,14 @@ def with_names_as_columns(batch: EntryBatch, names: Iterable[str]) -> EntryBatch
     keys = rest.keys[offsets[0] : offsets[-1]]
     moves = pc.is_in(keys, pa.array(list(names), pa.large_string()))
     metadata = dict(batch.metadata)
-    for name in pc.unique(keys.filter(moves)).to_pylist():
+    for name in (found := pc.unique(keys.filter(moves)).to_pylist()):
         values = pc.map_lookup(rest, pa.scalar(name, pa.large_string()), "first")
-        metadata[name] = pc.coalesce(metadata.get(name, values), values)
+        add_column(metadata, name, values, wins=False)
     left = with_pairs(rest, ~moves.to_numpy(zero_copy_only=False))
-    return replace(batch, metadata=metadata, metadata_rest=left)
+    moved = replace(batch, metadata=metadata, metadata_rest=left)
+    # The name for a shadowed value may be in `metadata_rest` too.
+    longer = metadata.keys() - batch.metadata.keys() - {*found}
+    return with_names_as_columns(moved, longer) if longer else moved
 
 
 def with_pairs(

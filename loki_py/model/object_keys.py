@@ -2,6 +2,7 @@
 
     <tenant>/packs/<yyyy-mm-dd>/<ulid>-<writer>.parquet
     <tenant>/index/<yyyy-mm-dd>/<ulid>-<writer>.parquet
+    <tenant>/index/lost/…                            see `model.losses`
     <tenant>/patterns/<yyyy-mm-dd>/<ulid>-<writer>.parquet
     <tenant>/deletes/…                               see `deletion.store`
     <tenant>/rules/…                                 see `ruler.store`
@@ -11,6 +12,7 @@
     @compactor/…                                     see `compaction.holds`
     @feeder/…                                        see `importing.feeder.ledger`
     @horizons/…                                      see `deletion.horizons`
+    @ledger/…                                        see `storage.ledger`
     @store/…                                         see `storage.identity`
     @store/claims/…                                  see `holders.claims.vouchers`
     @store/keys/…                                    see `cluster.proofs.security`
@@ -35,6 +37,7 @@ ObjectKind = Literal[
 ]
 
 FEEDER_FOLDER = "@feeder"
+LEDGER_FOLDER = "@ledger"
 
 _KEY_PARTS = re.compile(rf"\d{{4}}-\d\d-\d\d/{ULID_PATTERN}")
 _SUFFIX = ".parquet"
@@ -87,6 +90,10 @@ def prefix_of(tenant: str, kind: ObjectKind) -> str:
 
 def horizons_prefix(tenant: str) -> str:
     return f"@horizons/{_part_of(tenant)}/"
+
+
+def ledger_prefix(tenant: str) -> str:
+    return f"{LEDGER_FOLDER}/{_part_of(tenant)}/"
 
 
 def parts_of_key(key: str) -> ObjectKey | None:

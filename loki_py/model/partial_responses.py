@@ -6,4 +6,5 @@ OFFER = f"{PARAMETER}=true"
 """Is part of an error if this parameter would have avoided it."""
 
 WARNING_PREFIX = "partial response: "
-"""Begins the warning of a result that may lack the entries of absent ingesters."""
+"""Begins the warning of a result that may lack entries: those of absent ingesters, or
+lost ones."""

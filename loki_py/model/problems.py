@@ -12,6 +12,11 @@ import msgspec
 NAMES_MAX = 5
 """How many processes a message names in one list."""
 
+_LOSS_REMEDY = (
+    "Queries that need those entries fail. Bring the entries back, or run `loki-py "
+    "accept-loss ID`; `loki-py status` lists each loss."
+)
+
 Severity = Literal["critical", "warning"]
 
 
@@ -31,7 +36,7 @@ class Kind(Enum):
     POSSIBLE_LOSS = _Texts(
         "critical",
         "Possible loss",
-        "Send that time again if you can, then accept the loss on /ring.",
+        _LOSS_REMEDY,
     )
     ETCD_UNREACHABLE = _Texts(
         "critical",
@@ -120,8 +125,9 @@ class Kind(Enum):
     LOCAL_DATA_MISSING = _Texts(
         "critical",
         "Entries are missing",
-        "For a damaged file or a missing volume, run `loki-py verify` on that machine.",
+        _LOSS_REMEDY,
     )
+    OBJECTS_VANISHED = _Texts("critical", "Objects have vanished", _LOSS_REMEDY)
     CACHE_FAILS = _Texts(
         "warning",
         "The cache cannot be reached",

@@ -2,6 +2,7 @@
 
 import msgspec
 
+from loki_py.model.losses import Loss
 from loki_py.model.refusals import Refusal
 
 
@@ -30,6 +31,7 @@ class ProcessStatus(msgspec.Struct, frozen=True):
         bucket, cache: describe its object store and shared cache; empty without one.
         unflushed_age_s: the age of its oldest unflushed entry; None if it has none.
         refusals: only those that were asked for.
+        losses: the first of those that its ingester and its compactor know.
     """
 
     key: str
@@ -41,3 +43,4 @@ class ProcessStatus(msgspec.Struct, frozen=True):
     unflushed_age_s: int | None = None
     compactor: CompactorStatus | None = None
     refusals: tuple[Refusal, ...] = ()
+    losses: tuple[Loss, ...] = ()

@@ -22,7 +22,7 @@ from prometheus_client import CollectorRegistry
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.tasks import all_of
-from loki_py.base.time_units import NS_PER_S
+from loki_py.base.time_units import NS_PER_MS, NS_PER_S
 from loki_py.cluster.protocols import EntrySource, WithWarnings, warnings_of
 from loki_py.config.limits import Overrides
 from loki_py.errors import DataUnreadable, QueryTimeout
@@ -58,6 +58,7 @@ from loki_py.querier.shared_ranges import SharedRanges
 from loki_py.querier.sources.catalog import Selected, Sources
 from loki_py.querier.sources.federation import with_tenants_apart
 from loki_py.scan.evaluators import Evaluator
+from loki_py.scan.scopes import END_NS
 from loki_py.scan.spec import ReadStats, Scan, Skipped
 from loki_py.scan.stream_numbers import distinct_streams
 
@@ -130,6 +131,12 @@ class Querier:
         """Return a view that reads the ingesters through another source."""
         view = copy.copy(self)
         view._sources = replace(self._sources, ingesters=[ingesters])  # noqa: SLF001
+        return view
+
+    def allowing_partial(self, ingesters: EntrySource | None) -> "Querier":
+        """Return a view that warns of missing entries; a ring has a source for that."""
+        view = self.reading(ingesters) if ingesters else copy.copy(self)
+        view._sources = replace(view._sources, allows_partial=True)  # noqa: SLF001
         return view
 
     async def query_range(self, tenant: str, request: RangeRequest) -> QueryResponse:
@@ -268,7 +275,11 @@ class Querier:
             end_ns=request.end_ns,
             now_ns=self._clock.now_ns(),
         )
-        times = {"start_ns": span.start_ns, "end_ns": span.end_ns + 1}
+        # As in Loki, the range consists of whole milliseconds. For a line's context,
+        # Grafana asks for the one that begins before the line.
+        first_ms, last_ms = span.start_ns // NS_PER_MS, span.end_ns // NS_PER_MS
+        end_ns = min((last_ms + 1) * NS_PER_MS, END_NS)
+        times = {"start_ns": max(first_ms * NS_PER_MS, -END_NS), "end_ns": end_ns}
         return groups if span.start_ns <= span.end_ns else (), times
 
     @asynccontextmanager
@@ -309,7 +320,7 @@ class Querier:
             began_ns = self._clock.monotonic_ns()
             self._metrics.queue_seconds.observe((began_ns - queued_ns) / NS_PER_S)
             value, outcomes = await self._sources.retrying(
-                lambda: self._memory.run(tenant, once)
+                tenant, lambda: self._memory.run(tenant, once)
             )
         cost = replace(
             _cost_of(outcomes),
@@ -319,7 +330,7 @@ class Querier:
         )
         if self._sources.policy:
             cost = cost.of_visible_streams()
-        warnings = (warning for each in outcomes for warning in each.selected.gone)
+        warnings = (warning for each in outcomes for warning in each.selected.warnings)
         return value, cost, tuple(dict.fromkeys(warnings))
 
     async def select(self, tenant: str, scan: Scan) -> Selected:
@@ -441,7 +452,7 @@ class Querier:
         is_small = (
             query.spec.instant and context.memory.taken <= INLINE_FINISH_BYTES_MAX
         )
-        is_complete = not (query.is_too_old or any(each.gone for each in found))
+        is_complete = not (query.is_too_old or any(each.warnings for each in found))
         if query.shared and is_small and is_complete and isinstance(plan, MetricPlan):
             plan = query.shared.remember(plan)
         if is_small:

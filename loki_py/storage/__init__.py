@@ -5,7 +5,7 @@ was removed on purpose. `buckets` lists the remote stores, `s3` and `cloud`. The
 `evidence`, `listings`, `retries`, `checksums` and `ranges`.
 
 These wrap any store: `cache`, `deferred`, `watched` and `identity`. These use one:
-`fetch`, `packs`, `confirmed`, `inventory`, `removal` and `documents`.
+`fetch`, `packs`, `confirmed`, `inventory`, `removal`, `documents` and `ledger`.
 
 The libraries of a store or a cache are imported only if the settings need them.
 """

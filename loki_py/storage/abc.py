@@ -70,7 +70,7 @@ class ObjectStore(Protocol):
     def size(self, key: str) -> int: ...
 
     def list(self, prefix: str) -> Iterator[str]:
-        """Yield the keys that start with `prefix`, in ascending order.
+        """Yield the keys that start with `prefix`, in any order.
 
         `prefix` need not end at a slash. Keys put or deleted meanwhile may or
         may not be included. Objects whose names are not valid keys are skipped.

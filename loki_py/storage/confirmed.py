@@ -47,7 +47,7 @@ def put_confirmed(store: ObjectStore, key: str, source: bytes | Path) -> None:
 def read_listed(
     listing: Callable[[], Iterable[str]], read: Callable[[str], T]
 ) -> dict[str, T]:
-    """Return what `read` gives for every key of one listing.
+    """Return what `read` gives for every key of one listing, in ascending order.
 
     A missing object may have been replaced by one that the listing lacks, so the
     objects are listed again then. No object is read twice.
@@ -57,7 +57,7 @@ def read_listed(
     found: dict[str, T] = {}
     missing: set[str] = set()
     for _ in range(LISTINGS_MAX):
-        keys = list(listing())
+        keys = sorted(listing())
         for key in keys:
             try:
                 if key not in found:

@@ -59,6 +59,8 @@ class FilesystemStore:
             make_folder(self._unfinished)
             if self._has_journal:
                 journal.begin(self._root)
+                with contextlib.suppress(Unavailable):  # for `ledger`; the disk is full
+                    FilesystemStore(self._root / journal.FOLDER).start()
             for leftover in self._unfinished.iterdir():
                 _remove_unless_in_use(leftover)
 

@@ -53,7 +53,7 @@ def mark_of(key: str) -> Mark | None:
 
 def marks_in(store: ObjectStore, store_id: str = "") -> list[Mark]:
     """Return the marks with this store id, or all of them, in ascending order."""
-    return [*filter(None, map(mark_of, store.list(f"{FOLDER}/{store_id}")))]
+    return sorted(filter(None, map(mark_of, store.list(f"{FOLDER}/{store_id}"))))
 
 
 def write_mark(

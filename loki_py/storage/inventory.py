@@ -40,7 +40,7 @@ def has_lines(store: ObjectStore, tenant: str) -> bool:
 
 
 def keys_of(store: ObjectStore, tenant: str, kind: ObjectKind) -> Iterator[str]:
-    """Yield the keys of a tenant's index files, packs or patterns, ascending."""
+    """Yield the keys of a tenant's index files, packs or patterns, in any order."""
     return filter(parts_of_key, store.list(prefix_of(tenant, kind)))
 
 

@@ -71,9 +71,9 @@ def begin(root: Path) -> None:
 
 
 def note_added(root: Path, *keys: str) -> None:
-    """Record durable files, durably. If that fails, their loss can go unnoticed."""
-    with suppress(OSError):
-        _append(root / FOLDER, "+", keys)
+    """Record durable files, durably. If that fails, a backup may miss their loss."""
+    if error := _noted(root, "+", keys):
+        log.warning("new file not recorded", path=str(root), reason=error)
 
 
 @contextmanager
@@ -83,9 +83,9 @@ def removing(root: Path, keys: Sequence[str]) -> Iterator[None]:
     A full disk must not stop what frees it, so the record is then written afterwards.
     If that fails too, a backup reports the files as lost.
     """
-    error = _note_removed(root, keys)
+    error = _noted(root, "-", keys)
     yield
-    if error and (error := _note_removed(root, keys)):
+    if error and (error := _noted(root, "-", keys)):
         log.warning("removal not recorded", path=str(root), reason=error)
 
 
@@ -97,10 +97,10 @@ def records_in(folder: Path) -> Iterator[tuple[str, bool]]:
                 yield key, sign == "+"
 
 
-def _note_removed(root: Path, keys: Sequence[str]) -> str:
+def _noted(root: Path, sign: str, keys: Sequence[str]) -> str:
     """Return why the record is not written; "" if it is."""
     try:
-        _append(root / FOLDER, "-", keys)
+        _append(root / FOLDER, sign, keys)
     except OSError as error:
         return str(error)
     return ""

@@ -1,4 +1,4 @@
-/** The live tail: streams new lines over a WebSocket and reconnects without a gap. */
+/** The live tail: streams new lines over a WebSocket and catches up after a reconnect. */
 
 import { CATEGORIZE_HEADERS, entriesOf, keyOf, linesAfter, linesOf, urlOf } from "./api.js";
 import { mistakeIn } from "./diagnosis.js";
@@ -9,13 +9,57 @@ import { nsOf, rangeOf } from "./time.js";
 
 const LINES_MAX = 20_000;
 const EVICTED_LINES = 5_000;
-const OVERLAP_NS = 30_000_000_000n;
+const OVERLAP_MS = 600_000;
+const AHEAD_MS = 600_000;
+const BACKLOG = 100;
 const PAGE = 1_000;
 const RETRY_MS = 1_000;
 const RATE_S = 5;
 const REFUSED =
   "Queries work, but the WebSocket connection for live lines is refused. A proxy in front of the store" +
   " must forward the Upgrade and Connection headers of /loki/api/v1/tail, and keep the Host header.";
+
+/** Knows all lines from `horizon` on that need not be shown again. */
+class Overlap {
+  /** @param {bigint} horizon @param {object[]} stored the lines from before the tail began */
+  constructor(horizon, stored = []) {
+    this.horizon = horizon;
+    this.stored = new Set(stored.map(keyOf));
+    this.shown = new Map();
+  }
+
+  /** Read the newest stored lines, so that a later one is known to be new. */
+  static async of(query, signal) {
+    const [start, end] = [-OVERLAP_MS, AHEAD_MS].map((ms) => nsOf(Date.now() + ms));
+    const range = { start, end, limit: PAGE, isNewestFirst: true, isStrict: true };
+    try {
+      const { entries } = await linesOf(query, range, signal);
+      const horizon = entries.length < PAGE ? BigInt(start) : BigInt(entries.at(-1).ns) + 1n;
+      return new Overlap(horizon, entries);
+    } catch {
+      return new Overlap(BigInt(nsOf(Date.now())));
+    }
+  }
+
+  has(entry) {
+    const key = keyOf(entry);
+    return this.shown.has(key) || this.stored.has(key);
+  }
+
+  add(entries) {
+    for (const entry of entries) this.shown.set(keyOf(entry), BigInt(entry.ns));
+  }
+
+  /** Move the horizon up to the recent lines, and forget the others. */
+  advance() {
+    const times = [...this.shown.values()].sort((a, b) => (a < b ? -1 : 1));
+    const now = BigInt(nsOf(Date.now()));
+    const newest = times.at(-1) > now ? now : (times.at(-1) ?? 0n);
+    const bounds = [newest - BigInt(OVERLAP_MS) * 1_000_000n, (times.at(-LINES_MAX) ?? 0n) + 1n];
+    for (const each of bounds) if (each > this.horizon) this.horizon = each;
+    for (const [key, ns] of this.shown) if (ns < this.horizon) this.shown.delete(key);
+  }
+}
 
 /** Tail a query into `list` until `signal` aborts; the controls are added to `bar`. */
 export async function follow(list, bar, query, signal) {
@@ -30,10 +74,12 @@ export async function follow(list, bar, query, signal) {
   mistakeIn(query, rangeOf({ from: "now-1h", to: "now" }), signal).then(
     (text) => text && warn(text),
   );
-  let refusals = 0;
-  let [isPaused, wanted, waiting, known, last] = [false, "", [], null, null];
+  const overlap = await Overlap.of(query, signal);
+  let [refusals, dropped] = [0, 0];
+  let [isPaused, wanted, waiting, wasOpen, hasFrames] = [false, "", [], false, false];
   const arrivals = [];
   const rate = el("span.note", { role: "status" }, "connecting");
+  const gap = el("span.note", { id: "gap", role: "status" });
   const pause = button("Pause", null, { id: "pause", "aria-pressed": "false" });
   const filter = el("input", {
     type: "search",
@@ -45,6 +91,7 @@ export async function follow(list, bar, query, signal) {
     filter,
     link("Clear", () => list.show([])),
     rate,
+    gap,
   );
   list.onEnd = () => {};
   list.show([], { highlight: highlightRegexOf(query) });
@@ -60,11 +107,10 @@ export async function follow(list, bar, query, signal) {
       list.host.scrollTop = list.space.offsetHeight;
     }
   };
-  const receive = (entries) => {
-    const fresh = known ? entries.filter((entry) => !known.has(keyOf(entry))) : entries;
+  const receive = (entries, mayRepeat) => {
+    const fresh = mayRepeat ? entries.filter((entry) => !overlap.has(entry)) : entries;
     if (!fresh.length) return;
-    for (const entry of known ? fresh : []) known.add(keyOf(entry));
-    last = [last ?? "", ...fresh.map(({ ns }) => ns)].sort().at(-1);
+    overlap.add(fresh);
     arrivals.push([Date.now(), fresh.length]);
     waiting.push(...fresh);
     if (waiting.length > LINES_MAX) waiting = waiting.slice(-LINES_MAX);
@@ -86,43 +132,57 @@ export async function follow(list, bar, query, signal) {
 
   /** Fetch the lines missed while disconnected; the caller buffers live lines meanwhile. */
   const catchUp = async (start) => {
-    const range = { start, end: nsOf(Date.now() + 6e4), limit: PAGE, isStrict: true };
+    const range = { start, end: nsOf(Date.now() + AHEAD_MS), limit: PAGE, isStrict: true };
     let page = await linesOf(query, range, signal);
     while (page.entries.length) {
-      receive(page.entries);
-      if (page.isLast || page.entries.length < PAGE / 2) break;
+      receive(page.entries, true);
+      if (page.isLast) break;
       page = await linesAfter(page.entries, query, range, signal);
     }
   };
   const open = () => {
     if (signal.aborted) return;
-    const since = last && String(BigInt(last) - OVERLAP_NS);
-    known =
-      since && new Set([...list.entries, ...waiting].filter(({ ns }) => ns >= since).map(keyOf));
+    if (wasOpen) overlap.advance();
+    if (wasOpen && !hasFrames) overlap.stored.clear(); // their backlog has not come
+    const since = wasOpen ? String(overlap.horizon) : null;
     let buffered = since ? [] : null;
     // Browsers cannot set WebSocket headers, so these are sent as URL parameters.
     const headers = { "X-Scope-OrgID": state.tenant, ...CATEGORIZE_HEADERS };
-    const params = { query, limit: since ? 1 : 100, start: since, ...headers };
+    const params = { query, limit: since ? 1 : BACKLOG, start: since, ...headers };
     const socket = new WebSocket(urlOf("loki/api/v1/tail", params).href.replace(/^http/, "ws"));
     const end = () => socket.close();
     signal.addEventListener("abort", end);
-    socket.onopen = async () => {
+    socket.onopen = () => {
       delete rate.dataset.why;
-      refusals = 0;
+      [refusals, wasOpen] = [0, true];
       warn("");
       if (!since) return;
+      const time = new Date(Number(BigInt(since) / 1_000_000n) + 999).toLocaleString();
+      gap.textContent = `Reconnected. Lines that arrived meanwhile are missing only if stamped before ${time}.`;
+    };
+    socket.onmessage = async ({ data }) => {
+      const frame = JSON.parse(data);
+      const entries = entriesOf(frame.streams, false);
+      hasFrames = true;
+      if (frame.dropped_entries) {
+        dropped += frame.dropped_entries.length;
+        gap.textContent = `At least ${dropped} lines came too fast, and are missing.`;
+      }
+      if (!buffered) {
+        receive(entries, since);
+        if (overlap.shown.size > 2 * LINES_MAX) overlap.advance();
+        return;
+      }
+      // The first frame proves that the socket gets all later lines.
+      if (buffered.push(entries) > 1) return;
       try {
         await catchUp(since);
-        receive(buffered);
+        for (const each of buffered) receive(each, true);
         buffered = null;
-      } catch {
+      } catch (error) {
+        if (!signal.aborted) warn(`Missed lines cannot be fetched: ${error.message}`);
         socket.close();
       }
-    };
-    socket.onmessage = ({ data }) => {
-      const entries = entriesOf(JSON.parse(data).streams, false);
-      if (buffered) buffered.push(...entries);
-      else receive(entries);
     };
     socket.onclose = async ({ reason }) => {
       signal.removeEventListener("abort", end);

@@ -44,6 +44,7 @@ class ReadCalls:
     """The end of the main process.
 
     Attributes:
+        on_lost, on_vanished: see `Sources`.
         on_damaged: see `Ingester.note_damaged`.
         store_check: see `WiredStore.check`.
         peers: the clients of the members that workers have been told of.
@@ -51,6 +52,7 @@ class ReadCalls:
 
     sources: Mapping[View, EntrySource]
     on_lost: Callable[[str], None] | None
+    on_vanished: Callable[[str], None]
     on_damaged: Callable[[int], bool]
     store_check: Callable[[], bool]
     references: References
@@ -90,6 +92,9 @@ class ReadCalls:
     async def note_damaged(self, generation: int) -> bool:
         return self.on_damaged(generation)
 
+    def note_vanished(self, tenant: str) -> None:
+        self.on_vanished(tenant)
+
     def note_lost(self, instance_id: str) -> None:
         if self.on_lost is not None:
             self.on_lost(instance_id)
@@ -126,6 +131,8 @@ class MainSource:
         # Compiled filters cannot be sent, and a selection needs only the strings.
         strings = replace(scan.prefilter, row_filter=None, level_filter=None)
         scan = replace(scan, prefilter=strings, shapes=None)
+        for generation in self.references.damaged():  # this may be the query's retry
+            await self.calls.note_damaged(generation)
         for _ in range(SELECTS_MAX):
             try:
                 async with self._slots.slot(tenant):

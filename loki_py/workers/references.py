@@ -26,7 +26,7 @@ from loki_py.cluster.replicas.remote_fragments import (
     RemoteFragment,
     RemoteSelection,
 )
-from loki_py.errors import CorruptData, DataUnreadable
+from loki_py.errors import CopyDamaged, CorruptData
 from loki_py.index.series import SeriesSubset, SeriesTable
 from loki_py.ingester.blocks.fragments import BlockFragment, FileScan
 from loki_py.ingester.blocks.store import BlockStore, LocalFile, open_file
@@ -55,7 +55,7 @@ FILES_SHARE_MAX = 1 / 4
 """With this share of the limit on open files in use for it, no more rows are shared."""
 
 
-class FileUnreadable(DataUnreadable):
+class FileUnreadable(CopyDamaged):
     """A block file cannot be opened: it is damaged, or was deleted meanwhile."""
 
     def __init__(self, path: Path, generation: int, reason: object) -> None:
@@ -120,6 +120,11 @@ class References:
         for local in files:
             if local.is_damaged or not os.access(local.path, os.F_OK):
                 del self._blocks.files[local.generation]
+        return [local.generation for local in files if local.is_damaged]
+
+    def damaged(self) -> list[int]:
+        """Return the generations of the files that were found damaged since a sweep."""
+        files = [*self._blocks.files.values()]
         return [local.generation for local in files if local.is_damaged]
 
     def address_of(self, value: object, lists: "SentLists") -> Address | None:

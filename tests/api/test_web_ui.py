@@ -9,7 +9,8 @@ from loki_py.app.wiring import wire
 from loki_py.base.runtime.logs import LogLevel
 from loki_py.config.loader import parse_config
 
-FILES_BYTES_MAX = 300_000
+FIRST_LOAD_BYTES_MAX = 200_000
+FILES_BYTES_MAX = 320_000
 
 
 def client_of(folder, *assignments):
@@ -46,10 +47,19 @@ async def test_ui_is_404_when_disabled(tmp_path):
 
 
 def test_ui_files_stay_within_their_size_budget():
-    """All files together fit the size budget for the first page load."""
+    """The first page needs only some modules; a view loads its own."""
     bodies = page_files().bodies
     modules = {name: body.decode() for name, body in bodies.items() if ".js" in name}
 
+    first = ["app.js"]
+    for name in first:
+        imported = re.findall(
+            r'^(?:import|}).* "\./(\S+)";$', modules[name], re.MULTILINE
+        )
+        first += [each for each in dict.fromkeys(imported) if each not in first]
+    first += bodies.keys() - modules.keys()
+
+    assert sum(len(bodies[name]) for name in first) <= FIRST_LOAD_BYTES_MAX
     assert sum(map(len, bodies.values())) <= FILES_BYTES_MAX
     assert [n for n, body in modules.items() if not body.startswith("/** ")] == []
 

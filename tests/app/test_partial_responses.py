@@ -12,7 +12,7 @@ from structlog.testing import capture_logs
 from loki_py.api.auth.gates import PolicyUse, policy_use_of
 from loki_py.app import wiring
 from loki_py.cluster.protocols import WithWarnings
-from loki_py.errors import IngestersAbsent
+from loki_py.errors import EntriesMissing
 
 WARNING = "partial response: ingesters n4 and n5 are absent"
 OFFER = "allow_partial_response=true"
@@ -46,7 +46,7 @@ class Ring:
 
     def _warnings(self):
         if not self._allows_partial:
-            raise IngestersAbsent("too many ingesters are absent")
+            raise EntriesMissing("too many ingesters are absent")
         return (WARNING,)
 
     async def select(self, *given):

@@ -27,7 +27,8 @@ async def test_deleted_lines_are_removed_from_disk_after_the_cancel_period(
 
         assert await store.states() == ["processed", "processed"]
         assert store.on_disk() == ["plain"]
-        await store.push("a", secret2=1, more=1)
+        await store.push("a", status=400, secret2=1, more=1)
+        await store.push("a", "backfill", 200, secret3=1)
         assert await store.lines() == ["more", "plain"]
     async with Store(tmp_path, *settings) as store:
         assert await store.lines() == ["more", "plain"]
@@ -39,7 +40,7 @@ async def test_deleted_lines_are_removed_from_disk_after_the_cancel_period(
 async def test_expired_lines_are_removed_from_disk(tmp_path):
     """Setting the retention period is enough to enable retention."""
     async with Store(tmp_path, "limits_config.retention_period=2h") as store:
-        await store.push("a", old=3, new=1)
+        await store.push("a", "backfill", 200, old=3, new=1)
         assert await store.lines() == ["new"]
         await store.call("POST", "/flush", 204)
         await store.run()

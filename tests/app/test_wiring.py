@@ -38,7 +38,6 @@ async def test_services_of_one_process_start_and_stop_in_order(tmp_path):
         "ingester",
         "tenancy",
         "querier",
-        "hidden-entries",
         "compactor",
         "notifier",
         "webhooks",

@@ -260,7 +260,7 @@ def test_additions_are_synced_before_a_flush_ends(world, monkeypatch):
 
     world.flush(2)
 
-    [path] = (world.root / journal.FOLDER).iterdir()
+    [path] = (world.root / journal.FOLDER).glob("*.log")
     assert [each.st_size for each in synced[-1:]] == [path.stat().st_size]
 
 

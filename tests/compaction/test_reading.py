@@ -31,7 +31,7 @@ async def test_pack_that_vanishes_during_a_query_is_read_from_its_successor(worl
             failures.append(error)
             raise
 
-    assert await sources.retrying(count_rows) == 30
+    assert await sources.retrying("t", count_rows) == 30
     assert len(failures) == 1
 
     for key in list(world.store.list("t/packs/")):
@@ -39,7 +39,7 @@ async def test_pack_that_vanishes_during_a_query_is_read_from_its_successor(worl
     new_reader = StoreReader(world.store, world.clock)
     sources = Sources([], new_reader)
     with pytest.raises(PackGone, match="t/packs/"):
-        await sources.retrying(count_rows)
+        await sources.retrying("t", count_rows)
     reader.close()
     new_reader.close()
 

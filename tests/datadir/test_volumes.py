@@ -32,31 +32,31 @@ def replace_volume(data, name, kind):
 
 @pytest.fixture
 def data(tmp_path):
-    assert start(tmp_path / "data") == ()
+    assert start(tmp_path / "data") == []
     return tmp_path / "data"
 
 
 @pytest.mark.parametrize("kind", ["empty", "foreign"])
 @pytest.mark.parametrize("name", ["wal", "blocks"])
-def test_missing_local_volume_is_a_warning_until_it_is_back(data, name, kind):
+def test_missing_local_volume_is_reported_until_it_is_back(data, name, kind):
     unmounted = replace_volume(data, name, kind)
 
     for _ in range(2):
-        [warning] = start(data)
-        assert warning.startswith(f"entries may be missing: {data / name} is empty")
+        [record] = start(data)
+        assert record.problem.startswith(f"{data / name} is empty")
         Volumes(config_of(data)).close(is_flushed=True)
 
     shutil.rmtree(data / name)
     unmounted.rename(data / name)
-    assert start(data) == ()
+    assert start(data) == []
 
 
 @pytest.mark.parametrize(
-    ("segment", "is_flushed", "warnings_count"),
+    ("segment", "is_flushed", "missing_count"),
     [(False, True, 0), (False, False, 1), (True, True, 2)],
 )
 def test_folder_that_a_stop_left_without_entries_may_be_replaced(
-    data, segment, is_flushed, warnings_count
+    data, segment, is_flushed, missing_count
 ):
     if segment:
         (data / "wal/0000000001.wal").touch()
@@ -64,14 +64,14 @@ def test_folder_that_a_stop_left_without_entries_may_be_replaced(
     for name in ("wal", "blocks"):
         shutil.rmtree(data / name)
 
-    assert len(start(data)) == warnings_count
+    assert len(start(data)) == missing_count
 
 
 def test_directories_may_move_with_their_contents(data, tmp_path):
     moved = data.rename(tmp_path / "moved")
     (moved / "wal").rename(tmp_path / "fast")
 
-    assert start(moved, f"ingester.wal.dir={tmp_path}/fast") == ()
+    assert start(moved, f"ingester.wal.dir={tmp_path}/fast") == []
 
 
 def test_backup_without_the_settings_of_the_store_says_where_its_wal_is(data, tmp_path):

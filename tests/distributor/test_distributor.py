@@ -474,7 +474,11 @@ def test_metadata_names_are_normalised_to_valid_label_names():
 
     store.push(({"app": "a"}, [(NOW_NS, "x", {"a.b": "1", "9c": "2", "a-b": "3"})]))
 
-    assert store.ingester.rows()[0][3] == {"a_b": "1", "key_9c": "2"}
+    assert store.ingester.rows()[0][3] == {
+        "a_b": "1",
+        "a_b_extracted": "3",
+        "key_9c": "2",
+    }
 
 
 @pytest.mark.parametrize("others", [0, 100], ids=["columns", "rest"])

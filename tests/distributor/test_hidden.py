@@ -1,91 +1,109 @@
-"""Pushed entries that a tombstone hides are counted and logged in the background."""
+"""Pushed entries that a delete request or retention would hide are refused."""
 
 import asyncio
 import threading
 from types import SimpleNamespace
 
 import pytest
-from fakes.ingesters import batch_of, group_of_all
+from fakes.ingesters import batch_of, batches_of
 from fakes.memory_store import MemoryStore
 from prometheus_client import CollectorRegistry
 
 from loki_py.base.runtime.clock import ManualClock
-from loki_py.base.time_units import DAY_NS, HOUR_NS
+from loki_py.base.time_units import DAY_NS, HOUR_NS, NS_PER_S
 from loki_py.cluster.protocols import STORED
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.deletion.active import ActiveTombstones
 from loki_py.deletion.store import DeleteStore
-from loki_py.distributor import hidden
+from loki_py.distributor import hidden, preparation
 from loki_py.distributor.hidden import HiddenEntries
 from loki_py.distributor.metrics import DistributorMetrics
-from loki_py.errors import Unavailable
+from loki_py.distributor.refusal_log import RefusalLog
+from loki_py.distributor.service import Distributor
+from loki_py.errors import Unavailable, ValidationFailed
 
 
-@pytest.fixture
-async def store(monkeypatch):
-    """Yield a tenant with a week's retention and a delete request for the last day."""
-    objects, clock, registry = MemoryStore(), ManualClock(), CollectorRegistry()
-    now_ns, requests = clock.now_ns(), DeleteStore(objects)
-    request = requests.create(
-        "t", '{app="a"} |= "x"', start_ns=now_ns - DAY_NS, end_ns=now_ns, now_ns=now_ns
-    )
-    clock.advance(HOUR_NS)
-    overrides = StaticOverrides(Limits.from_mapping({"retention_period": "7d"}))
-    tombstones = ActiveTombstones(requests, overrides, clock)
-    service = HiddenEntries(tombstones, DistributorMetrics(registry), clock)
-    logged = []
-    log = SimpleNamespace(warning=lambda _, **fields: logged.append(fields))
-    monkeypatch.setattr(hidden, "log", log)
+class Store:
+    """A tenant with three days' retention, and a delete request for the last day."""
 
-    async def push(*rows, tenant="t"):
+    def __init__(self):
+        self.objects, self.clock, self.lines = MemoryStore(), ManualClock(), []
+        self.requests = DeleteStore(self.objects)
+        self.request = self.delete('{app="a"} |= "x"')
+        self.clock.advance(HOUR_NS)
+        overrides = StaticOverrides(Limits.from_mapping({"retention_period": "3d"}))
+        self.tombstones = ActiveTombstones(self.requests, overrides, self.clock)
+        self.refusals = RefusalLog(self.clock, lambda _: False)
+        self.distributor = Distributor(
+            SimpleNamespace(push=self._store),
+            overrides=overrides,
+            metrics=DistributorMetrics(CollectorRegistry(), self.refusals),
+            clock=self.clock,
+            hidden=HiddenEntries(self.tombstones, self.clock),
+        )
+
+    def delete(self, query):
+        now_ns = self.clock.now_ns()
+        return self.requests.create(
+            "t", query, start_ns=now_ns - DAY_NS, end_ns=now_ns, now_ns=now_ns
+        )
+
+    async def push(self, *rows, tenant="t"):
         """Push rows, each given as (app, age in hours, line)."""
-        now_ns = clock.now_ns()
+        now_ns = self.clock.now_ns() - NS_PER_S
         entries = [({"app": a}, now_ns - h * HOUR_NS, line) for a, h, line in rows]
-        other = batch_of([({"app": "a"}, now_ns, "x")])
-        group = group_of_all(other=other, **{tenant: batch_of(entries)})
-        service.note(group, STORED)
+        await self.distributor.push(tenant, batch_of(entries))
 
-    async def count(reason):
-        async with asyncio.timeout(10):
-            while service._waiting:  # noqa: ASYNC110  # no event to await
-                await asyncio.sleep(0.001)
-        labels = {"reason": reason, "tenant": "t"}
-        return registry.get_sample_value("loki_py_hidden_entries_total", labels)
+    async def _store(self, group, _):
+        self.lines += (
+            line for _, b in batches_of(group) for line in b.line.to_pylist()
+        )
+        return STORED
 
-    await service.start()
-    yield SimpleNamespace(
-        push=push,
-        count=count,
-        logged=logged,
-        request=request,
-        objects=objects,
-        service=service,
+
+@pytest.mark.parametrize("part_rows", [2, 100])
+async def test_hidden_entries_are_refused_and_the_others_stored(monkeypatch, part_rows):
+    monkeypatch.setattr(preparation, "PART_ROWS_MAX", part_rows)
+    store = Store()
+    rows = ("a", 2, "x1"), ("a", 2, "y"), ("b", 2, "x2"), ("a", 0, "x3"), ("c", 99, "z")
+
+    refused, other = await asyncio.gather(
+        store.push(*rows),
+        store.push(("a", 2, "x4"), tenant="u"),
+        return_exceptions=True,
     )
-    await service.stop()
+
+    assert (sorted(store.lines), other) == (["x2", "x3", "x4", "y"], None)
+    assert (refused.status, refused.entries_refused, refused.entries_stored) == (
+        400,
+        2,
+        3,
+    )
+    assert f"matches the delete request {store.request.id}" in str(refused)
+    assert """'{app="c", service_name="c"}' is older than the retention""" in str(
+        refused
+    )
+    counts = {each.reason: each.entries_count for each in store.refusals.recent()}
+    assert counts == {"delete_request": 1, "retention": 1}
 
 
-async def test_hidden_entries_are_counted_each_time_and_logged_once(store):
-    for _ in range(2):
-        await store.push(("a", 2, "x"), ("a", 2, "y"), ("b", 2, "x"), ("a", 0, "x"))
-        await store.push(("a", 200, "x"), ("b", 200, "y"), ("b", 100, "y"))
+async def test_current_entries_cause_a_listing_only_after_a_new_request(monkeypatch):
+    store = Store()
+    with monkeypatch.context() as patch:
+        patch.setattr(store.objects, "list", pytest.fail)
+        await store.push(("b", 0, "before"))
 
-    assert await store.count("delete_request") == 2
-    assert await store.count("retention") == 4
-    by_request, _by_retention = store.logged
-    assert by_request["remedy"].endswith(f"request_id={store.request.id}&force=true")
+    store.delete('{app="b"}')
+    store.tombstones.changed("t")
 
-
-async def test_push_of_current_entries_is_not_queued_for_a_tombstone_check(store):
-    await store.push(("a", 0, "x"))
-
-    assert not store.service._waiting
+    with pytest.raises(ValidationFailed, match="matches the delete request"):
+        await store.push(("b", 0, "after"))
+    assert store.lines == ["before"]
 
 
-async def test_hanging_object_store_delays_no_push_and_the_queue_stays_bounded(
-    store, monkeypatch
-):
-    monkeypatch.setattr(hidden, "WAITING_BYTES_MAX", 3 * hidden.PUSH_BYTES_MIN)
-    ends, listings = threading.Event(), []
+async def test_hanging_object_store_delays_only_the_first_late_push(monkeypatch):
+    monkeypatch.setattr(hidden, "LISTING_S_MAX", 0.01)
+    store, ends, listings = Store(), threading.Event(), []
 
     def silent(prefix):
         listings.append(prefix)
@@ -93,22 +111,8 @@ async def test_hanging_object_store_delays_no_push_and_the_queue_stays_bounded(
         raise Unavailable("silent")
 
     monkeypatch.setattr(store.objects, "list", silent)
-    for _ in range(20):
-        await store.push(("a", 200, "x"))
-        await asyncio.sleep(0)
-    assert len(store.service._waiting) == 3
+    for number in range(20):
+        await store.push(("b", 2, "x"), tenant=f"t{number}")
     ends.set()
 
-    assert await store.count("retention") == 3
-    assert len(listings) == 1
-
-
-async def test_late_pushes_of_many_tenants_cause_few_listings(store, monkeypatch):
-    listed = []
-    monkeypatch.setattr(DeleteStore, "list", lambda _, t: listed.append(t) or [])
-
-    for number in range(50):
-        await store.push(("a", 2, "x"), tenant=f"t{number}")
-    await store.count("retention")
-
-    assert len(listed) == hidden.LISTINGS_AT_ONCE + 1
+    assert (len(store.lines), len(listings)) == (20, 1)

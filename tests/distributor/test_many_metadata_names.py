@@ -62,7 +62,16 @@ def pairs_of(batch, row):
             {"detected_level": "debug", "severity_number": "5"},
         ),
         ([("a", "1"), ("a", "2")], {"detected_level": "unknown", "a": "2"}),
-        ([("a.b", "1"), ("a_b", "2")], {"detected_level": "unknown", "a_b": "1"}),
+        ([("a.b", "1"), ("a_b", "1")], {"detected_level": "unknown", "a_b": "1"}),
+        (
+            [("a.b", "1"), ("a_b", "2"), ("a-b", "3")],
+            {
+                "detected_level": "unknown",
+                "a_b": "1",
+                "a_b_extracted": "2",
+                "a_b_extracted_extracted": "3",
+            },
+        ),
     ],
 )
 def test_levels_and_repeated_names_resolve_alike_for_any_count_of_metadata_names(

@@ -69,7 +69,7 @@ class ClaimingProcess:
     """The claims of one process, and the `Holdings` of an imaginary ingester."""
 
     def __init__(self, world, holder):
-        self.holder, self.held, self.missing = holder, {}, ()
+        self.holder, self.held, self.has_losses = holder, {}, False
         self._clock, self._registry = world.clock, CollectorRegistry()
         self.claims = OwnClaims(
             world.keys,

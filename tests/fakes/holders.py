@@ -12,6 +12,7 @@ from loki_py.holders.disk_id import DiskId
 from loki_py.holders.own import OwnHolder
 from loki_py.holders.repairer import Repairer
 from loki_py.holders.ring import HolderRing
+from loki_py.ingester.losses import LocalLosses
 from loki_py.ring.encoding import encode
 from loki_py.ring.identity import OwnIdentity
 from loki_py.ring.lifecycler import Lifecycler
@@ -57,6 +58,7 @@ class Process:
             kv, settings, own, clock=clock, identity=self.identity
         )
         self.ring = HolderRing(kv, settings, clock=clock)
+        self.losses = LocalLosses(lambda: 0)
         self.holder = OwnHolder(
             self.ring,
             self.lifecycler,
@@ -64,6 +66,7 @@ class Process:
             unflushed_since_ns=self.ingester.unflushed_since_ns,
             store_mark=str,
             rollbacks=lambda: self.ring.all_rollbacks,
+            losses=self.losses,
             clock=clock,
         )
         self.holder.history.read()
@@ -106,7 +109,8 @@ class Process:
         ]
 
     async def warnings(self):
-        return (await self.reload()).read_set().warnings
+        markers = (await self.reload()).read_set().losses
+        return tuple(str(repairs.loss_of(*each)) for each in markers.items())
 
     async def placement(self):
         keys = (await self.reload()).keys

@@ -121,7 +121,7 @@ async def test_disk_that_has_left_its_cluster_runs_alone_without_a_warning(world
 
     await a.member.leave(permanently=True)
 
-    assert HistoryFiles(a.disk.folders).note_running_alone() == ()
+    assert HistoryFiles(a.disk.folders).note_running_alone() is None
 
 
 async def test_renamed_member_keeps_its_key_and_its_part_in_a_repair(world):

@@ -316,7 +316,7 @@ async def test_large_stream_is_flushed_in_slices_of_time(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("pattern", ["*.blocks", "*.flushed"])
-async def test_corrupt_file_is_quarantined_and_the_rest_served(tmp_path, pattern):
+async def test_corrupt_file_of_a_flush_is_no_loss(tmp_path, pattern):
     """A damaged footer or flush record does not keep the ingester from starting."""
     rig = IngesterRig(tmp_path)
     async with rig.ingester() as ingester:
@@ -331,9 +331,10 @@ async def test_corrupt_file_is_quarantined_and_the_rest_served(tmp_path, pattern
 
     async with rig.ingester() as ingester:
         assert expected(rig, (0, 2, "second"))[0] in await rows_of(ingester)
-        assert path.with_name(path.name + ".damaged").exists()
-        missing = (await ingester.select("t", ALL)).missing
-        assert len(missing) == (1 if pattern == "*.blocks" else 0)
+        # The block file is flushed, so it is only a copy.
+        is_kept = path.with_name(path.name + ".damaged").exists()
+        assert (path.exists(), is_kept) == (False, pattern == "*.flushed")
+        assert (await ingester.select("t", ALL)).missing == ()
         await ingester.flush()
 
 

@@ -28,13 +28,6 @@ BATCH = entries(
 )
 
 
-class EmptyStore(FakeStore):
-    """A store without any flushed data."""
-
-    async def get(self, tenant, start_ns):
-        """There is no index to load."""
-
-
 class Setup:
     """Query sources with one ingester, and helpers to delete and read its entries."""
 
@@ -45,7 +38,7 @@ class Setup:
             self.requests, StaticOverrides(Limits.from_mapping(limits)), self.clock
         )
         self.sources = Sources(
-            [FakeIngester(batch)], EmptyStore(), tombstones=self.tombstones
+            [FakeIngester(batch)], FakeStore(), tombstones=self.tombstones
         )
 
     def delete(self, query, start=-60, end=0):

@@ -108,6 +108,7 @@ def back_up_damaged(world, rng, *, how, harm, crash):
         _harm(rng, rng.choice(paths))
         if _run(world, rng, chosen, crash):
             world.reach("backup reports a loss")
+            world.has_vanished = True
         _restore(world, chosen)
     recover(world, rng)
 

@@ -158,6 +158,8 @@ DEFECTS: dict[str, dict[str, object]] = {
         "ingester.flush.flusher.put_confirmed": lambda store, *what: store.put(*what),
         "ingester.flush.checks.FlushChecks.absent": lambda *_, **__: set(),
     },
+    # Whatever a listing lacks was removed on purpose.
+    "no-ledger": {"storage.ledger.Ledger.keep": lambda *_: None},
     # A listing ends with the first page that has no token.
     "believed-listing": {"storage.listings.whole_listing": _pages_with_tokens},
     # A line filter takes one line of a shape for all, whatever its variables hold.

@@ -5,13 +5,15 @@ import shutil
 from simulation.administration import POLL_S, can_spare
 from simulation.model import Absence, DeleteRequest
 from simulation.nodes import ENDINGS, Node
-from simulation.operations import QUERY_RANGE, all_of
+from simulation.operations import QUERY_RANGE, all_of, check_query
 from simulation.platform.scheduler import SCHEDULER
+from simulation.recovery import heal, recover
 from simulation.steps import NODES, NotPossible, Violation, in_cluster, step
-from simulation.world import World
+from simulation.world import ACCEPT_LOSS, World
 
 from loki_py.base.system.durable_files import TEMPORARY_SUFFIX
 from loki_py.datadir.volumes import Volumes
+from loki_py.ingester.blocks.unflushed import unflushed_parts
 
 
 @step(1.5, node=NODES, how=ENDINGS, seconds=(0, 0, 20))
@@ -62,9 +64,9 @@ def mount_late(world, _rng, *, node, volume, how, seconds):
         folder.rename(unmounted)
         world.reach("accident: a volume is missing")
         chosen.disk.sync_all()
-        absences = _note_missing_volume(world, chosen)
         records = chosen.data.glob(f"volumes/{volume}-*")
         is_recorded = any(path.suffix != TEMPORARY_SUFFIX for path in records)
+        absences = _note_missing_volume(world, chosen, is_recorded=is_recorded)
         chosen.start()
         world.last(seconds)
         if is_recorded and not world.setup.is_cluster:
@@ -85,15 +87,61 @@ def mount_late(world, _rng, *, node, volume, how, seconds):
             tenant.forget(absence, has_destroyed=False)
 
 
-def _note_missing_volume(world: World, node: Node) -> list:
+@step(
+    0.7, share=0.3, is_exclusive=True, node=NODES, flushed=(0, 1), harm=("cut", "byte")
+)
+def damage_block_file(world, rng, *, node, flushed, harm):
+    """Damage a block file; that is a loss only if no pack or replica has its lines."""
+    recover(world, rng)
+    chosen = world.serving(node, "ingester")
+    with chosen.reserved():
+        take_down(world, chosen, "stop")
+        unflushed = {path for _, path in unflushed_parts(chosen.data / "blocks")}
+        files = sorted(chosen.data.glob("blocks/*.blocks"))
+        if not (paths := [p for p in files if (p in unflushed) != bool(flushed)]):
+            return
+        data = bytearray((path := rng.choice(paths)).read_bytes())
+        data[len(data) // 3] ^= 0xFF
+        path.write_bytes(data[:-9] if harm == "cut" else data)
+        chosen.disk.sync_all()
+        world.reach("accident: a block file is damaged")
+        if not flushed:
+            _note_damage(world)
+    heal(world)
+    for tenant in world.tenants.values():
+        world.disturb()  # a query may fail until the file is flushed
+        check_query(world, world.serving(node, "querier"), tenant, all_of(world))
+    world.request(chosen, "POST", "/flush")
+    SCHEDULER.sleep(POLL_S)
+    recover(world, rng)
+    for path in chosen.data.glob("blocks/*.damaged*"):
+        path.unlink()
+    chosen.disk.sync_all()
+
+
+def _note_damage(world: World) -> None:
+    if world.setup.is_cluster and world.factor > 1:
+        return
+    world.has_vanished = True
+    for tenant in world.tenants.values():
+        with tenant.changing():
+            tenant.unflushed_at_loss |= set(tenant.sent.values()) - world.flushed(
+                tenant
+            )
+            tenant.at_risk |= tenant.unflushed_at_loss
+
+
+def _note_missing_volume(world: World, node: Node, *, is_recorded: bool) -> list:
     if world.setup.is_cluster:
         world.note_lost_disk(node)
         return []
     absences, world.lost_s = [], SCHEDULER.now_s
     for tenant in world.tenants.values():
         unflushed = set(tenant.sent.values()) - world.flushed(tenant)
-        absences.append((tenant, Absence(unflushed, since_s=SCHEDULER.now_s)))
-        tenant.add(absences[-1][1])
+        tenant.at_risk |= unflushed
+        if not is_recorded:
+            absences.append((tenant, Absence(unflushed, since_s=SCHEDULER.now_s)))
+            tenant.add(absences[-1][1])
     return absences
 
 
@@ -102,9 +150,9 @@ def _check_reported(world: World, node: Node) -> None:
     response = node.server.request(
         "GET", QUERY_RANGE, "small", **all_of(world).params()
     )
-    if response.is_ok and not response.json().get("warnings"):
+    if response.is_ok:
         raise Violation("a missing volume is not reported")
-    world.reached["missing volume reported"] += response.is_ok
+    world.reached["missing volume reported"] += ACCEPT_LOSS in response.body
 
 
 def _stop_cleanly(node: Node) -> None:

@@ -3,6 +3,9 @@
 Backup, restore and repair follow the documented procedures.
 """
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 
 from simulation.administration import compact, flush
@@ -11,7 +14,13 @@ from simulation.deletions import cancel_request
 from simulation.model import Absence, DeleteRequest, Retention, SizeLimit
 from simulation.operations import all_of, check_query, push
 from simulation.platform.scheduler import SCHEDULER
-from simulation.recovery import heal, recover, run_compactors, wait_for_index
+from simulation.recovery import (
+    accept_losses,
+    heal,
+    recover,
+    run_compactors,
+    wait_for_index,
+)
 from simulation.steps import NODES, TENANTS, NotPossible, Violation, step, with_bucket
 from simulation.world import World
 
@@ -99,23 +108,104 @@ def _compact_until_deleted(world: World, tenant: str) -> None:
 
 @step(0.4, share=0.3, is_exclusive=True, tenant=TENANTS)
 def lose_index_file(world, rng, *, tenant):
-    """Delete an index file; its packs must stay, and be indexed again."""
+    """Delete an index file; that is no loss, and its packs are indexed again."""
     model = world.tenants[tenant]
-    if not world.reader.contents(tenant).index:
+    recover(world, rng)
+    run_compactors(world)
+    if not (live := world.reader.contents(tenant).live_index()):
+        raise NotPossible
+    with _vanishing(world, model, [rng.choice(live)]):
+        check_query(world, world.serving(0, "querier"), model, all_of(world))
+    recover(world, rng)
+
+
+@step(
+    1,
+    share=0.3,
+    is_exclusive=True,
+    tenant=("large", *TENANTS),
+    what=("pack", "both", "both", "all"),
+    then=("restore", "accept"),
+    restart=(0, 1),
+)
+def lose_packs(world, rng, *, tenant, what, then, restart):
+    """Delete packs, maybe with index files; each result is then exact, or fails."""
+    model = world.tenants[tenant]
+    recover(world, rng)
+    run_compactors(world)
+    contents = world.reader.contents(tenant)
+    if _is_compacting(world) or not contents.live_packs():
+        raise NotPossible
+    packs = {rng.choice(sorted(contents.live_packs()))}
+    packs = set(contents.packs) if what == "all" else packs
+    index = [key for key, file in contents.index.items() if file.packs & packs]
+    keys = [*sorted(packs), *sorted(index if what != "pack" else ())]
+    saved = {key: world.objects.get(key) for key in keys}
+    world.has_vanished = True
+    with model.changing():
+        model.at_risk |= model.entries_of(contents.rows(packs))
+    with _vanishing(world, model, keys, restart=restart):
+        check_query(world, world.serving(0, "querier"), model, all_of(world))
+    for node in world.members("querier"):
+        check_query(world, node, model, all_of(world))
+    if then == "restore":
+        for key, data in saved.items():
+            _put(world, key, data)
+        run_compactors(world, may_set_aside=True)
+        wait_for_index(world)
+        world.has_vanished = False
+        world.reach("vanished packs restored")
+    else:
+        model.unflushed_at_loss = set(model.at_risk)
+        accept_losses(world)
+    recover(world, rng)
+
+
+@step(0.7, share=1, follows="delete", is_exclusive=True, tenant=TENANTS, restart=(0, 1))
+def lose_delete_object(world, rng, *, tenant, restart):
+    """Delete a request or one of its markers; no line may come back, or be hidden."""
+    model = world.tenants[tenant]
+    if not any(world.objects.list(f"{tenant}/deletes/")):
         raise NotPossible
     recover(world, rng)
-    model.add(absence := Absence(set(model.sent.values()), since_s=SCHEDULER.now_s))
+    run_compactors(world)
+    key = rng.choice(sorted(world.objects.list(f"{tenant}/deletes/")))
+    data, world.has_vanished = world.objects.get(key), key.endswith(".request")
+    with _vanishing(world, model, [key], restart=restart):
+        if world.setup.store == "directory":
+            check_query(world, world.serving(0, "querier"), model, all_of(world))
+    for node in world.members("querier"):
+        check_query(world, node, model, all_of(world))
+    _put(world, key, data)
+    run_compactors(world)
+    wait_for_index(world)
+    world.has_vanished = False
+    recover(world, rng)
+
+
+@contextmanager
+def _vanishing(world: World, model, keys, *, restart: int = 0) -> Iterator[None]:
+    """Delete objects; in a bucket, that is unknown until a round after the block."""
+    absence = Absence(set(model.sent.values()), since_s=SCHEDULER.now_s)
+    model.add(
+        absence if world.setup.store == "bucket" else replace(absence, entries=set())
+    )
+    absence = model.rules[-1]
     world.disturb()
     world.note_old_files()
-    for key in rng.sample(
-        live := world.reader.contents(tenant).live_index(), bool(live)
-    ):
+    for key in keys:
         world.objects.delete(key)
-        world.reach("accident: an object is lost")
-    _index_strays(world)
+    world.nodes[0].disk.sync_all()
+    world.reach("accident: an object is lost")
+    for node in world.members() if restart else ():
+        with node.reserved():
+            node.end("stop")
+    heal(world)
+    world.disturb()
+    yield
+    run_compactors(world, may_set_aside=True)
     wait_for_index(world)
     model.forget(absence, has_destroyed=False)
-    recover(world, rng)
 
 
 def _index_strays(world: World) -> None:
@@ -182,6 +272,7 @@ def lose_flush(world, rng, *, node, what, then):
     for key in record.keys:
         if what in {"all", key.split("/")[1]}:
             world.objects.delete(key)
+    world.has_vanished = True  # until the flush is uploaded again
     # Other members cannot know of the loss while this one is down.
     model.add(absence := Absence(lost, since_s=SCHEDULER.now_s))
     if then != "flush":
@@ -193,7 +284,9 @@ def lose_flush(world, rng, *, node, what, then):
     world.request(chosen, "POST", "/flush")
     if may_leave and what == "index":
         _index_strays(world)  # a flush that leaves the hot tier needs only its packs
+    run_compactors(world)
     wait_for_index(world)
+    world.has_vanished = False
     model.forget(absence, has_destroyed=False)
     recover(world, rng)
 

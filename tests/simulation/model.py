@@ -135,8 +135,7 @@ class SizeLimit(Rule):
 class Absence(Rule):
     """A rule that lets entries be missing for a while, without a warning.
 
-    It models the documented effects of an unmounted volume, a lost index file, or a
-    restore of the object store.
+    It models the time until a loss can be known, and a restore of the object store.
     """
 
     entries: set[Entry]
@@ -153,7 +152,7 @@ class Bounds:
     The bounds allow for every state of the model while the request was running.
 
     Attributes:
-        at_risk: entries that may be missing if the response has a warning.
+        at_risk: entries that may be missing if a partial response names a loss.
     """
 
     must: set[Entry]

@@ -17,7 +17,7 @@ from simulation.entries import (
     push_body,
     random_entries,
 )
-from simulation.model import TenantModel
+from simulation.model import DeleteRequest, Retention, TenantModel
 from simulation.nodes import Node
 from simulation.platform.scheduler import SCHEDULER, Signal
 from simulation.queries import (
@@ -338,15 +338,20 @@ def send(
             world.reach("push acknowledged")
             return
         if refusals:
-            check_refusal(world, refusals, path)
+            check_refusal(world, refusals, path, tenant)
             return
         world.reach("push without a clear outcome")
         SCHEDULER.sleep(RETRY_S)
 
 
-def check_refusal(world: World, refusals: str, path: str) -> None:
+def check_refusal(world: World, refusals: str, path: str, tenant: TenantModel) -> None:
     is_late = path == PUSH and "too far behind" in refusals
-    if not (is_late or ("too new" in refusals and world.skew_span_ns[0])):
+    rules = {type(rule) for rule in (*tenant.rules, *tenant.lifted)}
+    is_hidden = ("the delete request" in refusals and DeleteRequest in rules) or (
+        "the retention period" in refusals and Retention in rules
+    )
+    world.reached["hidden lines refused"] += is_hidden
+    if not (is_late or is_hidden or ("too new" in refusals and world.skew_span_ns[0])):
         raise Violation(f"a valid push is refused: {refusals[:300]}")
 
 
@@ -382,7 +387,7 @@ def _check_response(
     allows_partial: bool = False,
 ) -> Response:
     path = {SeriesQuery: SERIES, PatternQuery: PATTERNS}.get(type(chosen), QUERY_RANGE)
-    params, may_warn = chosen.params(), world.lost_s is not None
+    params = chosen.params()
     params |= {PARTIAL: "true"} if allows_partial else {}
     if selectors:
         params["selectors"] = [each.text for each in selectors]
@@ -400,14 +405,16 @@ def _check_response(
     size = sum(len(each.get("values", "1")) for each in result)
     world.note(f"  query of {what}: {size} of {len(bounds.must)}..{len(bounds.may)}")
     warnings = body.get("warnings", [])
-    if allows_partial and warnings and warnings[0].startswith("partial response: "):
+    if warnings and not (allows_partial and warnings[0].startswith("partial response")):
+        raise Violation(f"a response warns without cause: {what}: {warnings}")
+    if warnings and all(
+        "accept-loss" in each and "absent" not in each for each in warnings
+    ):
+        world.reach("response with a loss compared")
+        bounds.must -= bounds.at_risk
+    elif warnings:
         world.reach("partial response compared")
         bounds.must.clear()
-    elif warnings:
-        if not may_warn and world.lost_s is None:
-            raise Violation(f"a response warns without cause: {what}: {warnings}")
-        world.reach("response with a warning")
-        bounds.must -= bounds.at_risk
     must, may = (
         {e for e in each if any(s.matches(e) for s in selectors)} if selectors else each
         for each in (bounds.must, bounds.may)

@@ -14,6 +14,9 @@ RECOVERY_S_MAX = 600
 """The timeout for running steps to end, and then for the store to become healthy."""
 
 POLL_S, LOOK_S = 2.0, 5.0
+NEWS_S = 45.0
+"""The time within which all members have heard of an accepted loss, and report it."""
+
 INDEX_S = 31.0
 """The time within which every process relists the bucket; see
 docs/operate/backup.md."""
@@ -23,6 +26,7 @@ LASTING = {
     "expiry_waits",
     "possible_loss",
     "local_data_missing",
+    "objects_vanished",
     "objects_set_aside",
     "deletion_held",
     "compaction_fails",
@@ -49,7 +53,7 @@ def recover(world, rng):
     for tenant in world.tenants.values():
         node = world.serving(rng.choice(NODES), "querier")
         check_query(world, node, tenant, all_of(world))
-    _accept_losses(world)
+    accept_losses(world)
 
 
 def end_steps(world: World) -> None:
@@ -187,20 +191,23 @@ def _forget_ended_rules(world: World) -> None:
             backup.safe[tenant.name] &= tenant.safe
 
 
-def _accept_losses(world: World) -> None:
-    if world.lost_s is None:
+def losses_of(world: World) -> list[dict]:
+    return world.request(world.serving(0), "GET", "/status").json()["losses"]
+
+
+def accept_losses(world: World) -> None:
+    """Accept what the status lists; without a cause, it must list nothing."""
+    losses = losses_of(world)
+    if not world.may_report_loss:
         return
-    node = world.serving(0)
-    cluster = world.request(node, "GET", "/ring").json().get("cluster")
-    losses = cluster["losses"] if cluster else []
-    for loss in losses:
-        world.reach("possible loss accepted")
-        world.request(node, "POST", "/ring", accept=loss["id"])
+    for loss_id in dict.fromkeys(each["id"] for each in losses):
+        world.reach("loss accepted")
+        world.request(world.serving(0), "POST", "/accept_loss", id=loss_id)
     for tenant in world.tenants.values():
         tenant.safe -= tenant.unflushed_at_loss if losses else set()
         tenant.at_risk, tenant.unflushed_at_loss = set(), set()
-    SCHEDULER.sleep(POLL_S)
-    world.lost_s = None
+    SCHEDULER.sleep(NEWS_S if losses else POLL_S)
+    world.lost_s, world.has_vanished = None, False
 
 
 def _check_processed(world: World, tenant: TenantModel, processed: list) -> None:

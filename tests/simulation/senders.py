@@ -42,7 +42,7 @@ def push_lines(world, rng, *, node, tenant, lines):
     if response.is_ok:
         model.acknowledge(entries, began_s)
     elif response.is_refused:
-        check_refusal(world, response.body.decode(), PUSH)
+        check_refusal(world, response.body.decode(), PUSH, model)
 
 
 @step(3, node=NODES, tenant=TENANTS, lines=(1, 5))
@@ -67,7 +67,7 @@ def send_syslog(world, rng, *, node, tenant, lines):
     world.pushes_count -= 1
     model.send(entries)  # a retry may have come just now
     if metrics.refusal:
-        check_refusal(world, metrics.refusal, PUSH)
+        check_refusal(world, metrics.refusal, PUSH, model)
     elif is_done:
         model.acknowledge(entries, began_s)
 

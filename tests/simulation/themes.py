@@ -54,6 +54,7 @@ THEMES = {
             "flush", "compact", "lose_index_file", "lose_merged_pack",
             "put_foreign_object", "empty_overrides", "jump_clock", "limit_size",
             "restart_all", "crash", "lose_flush", "bucket_lies", "mistype_retention",
+            "lose_packs", "damage_block_file",
         ),
         eager_share=0.5,
         thresholds=KEPT_PACKS,
@@ -71,7 +72,7 @@ THEMES = {
         kinds=(
             "flush", "compact", "delete", "cancel", "set_retention",
             "back_up_objects", "restore_objects", "lose_merged_pack", "refresh",
-            "lose_flush",
+            "lose_flush", "lose_packs", "lose_delete_object",
         ),
         eager_share=0.5,
         settings={"compactor.delete_request_cancel_period": ("1s", "10s")},

@@ -45,6 +45,8 @@ FIXED_SETTINGS = {
     "limits_config.retention_period": f"{DEFAULT_RETENTION_HOURS}h",
 }
 
+ACCEPT_LOSS = b"loki-py accept-loss"
+
 
 class World:
     """The nodes, their servers, and the model.
@@ -65,7 +67,8 @@ class World:
         weakest_factor: the lowest replication factor since the store was last healthy.
         lost_disks: the nodes that lost a disk since the store was last healthy.
         lost_s: the last time that disk losses exceeded what replication tolerates; None
-            if responses have no reason to warn.
+            if no disk is a reason to report a loss.
+        has_vanished: whether an object or a file is such a reason.
         mistyped: the tenant whose retention is written in minutes by mistake.
         skew_span_ns: the furthest that clocks have been behind and ahead.
         pushes_count: the number of pushes in flight.
@@ -86,6 +89,7 @@ class World:
         self.disturbers: list[Fiber] = []
         self.lost_disks: set[str] = set()
         self.lost_s: float | None = None
+        self.has_vanished = False
         self.live_entries: set[Entry] = set()
         self.open_tails: Counter[str] = Counter()
         self.shard_sizes = dict.fromkeys(TENANTS, "auto")
@@ -208,10 +212,20 @@ class World:
         while SCHEDULER.now_s < end_s and not any(n.is_running for n in self.nodes):
             SCHEDULER.sleep(0.1)
 
+    @property
+    def may_report_loss(self) -> bool:
+        return self.lost_s is not None or self.has_vanished
+
     def request(self, node: Node, method: str, path: str, *args, **options) -> Response:
         """Send a request; without a fault, a 5xx or missing response is a violation."""
         disturbances, was_calm = self.disturbances, self.is_calm
+        had_loss = self.may_report_loss
         response = node.server.request(method, path, *args, **options)
+        if ACCEPT_LOSS in response.body and path != "/ring":
+            if not (had_loss or self.may_report_loss):
+                raise Violation(f"a loss is reported without cause: {response.body}")
+            self.reach("loss reported")
+            return response
         has_failed = not response.is_whole or response.status >= 500
         if response.has_lost_its_worker:
             self.reach("request lost with its worker")
@@ -287,11 +301,10 @@ class World:
     def note_lost_disk(self, node: Node) -> None:
         """Update the model for a lost disk; see docs/operate/cluster-failures.md.
 
-        A cluster warns about possible losses in its responses; a single process does
-        not.
+        A cluster reports possible losses; a single process cannot.
         """
         if node.name in self.lost_disks and self.setup.is_cluster:
-            self.lost_s = SCHEDULER.now_s  # responses may warn, but nothing new is lost
+            self.lost_s = SCHEDULER.now_s  # it may be reported, but nothing new is lost
         self.lost_disks.add(node.name)
         if len(self.lost_disks) <= self.weakest_factor // 2:
             self.reach("disk lost within the tolerance")

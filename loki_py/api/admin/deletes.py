@@ -161,8 +161,9 @@ def _shown(each: ListedRequest) -> dict[str, object]:
     request = each.request
     return {
         "request_id": request.id,
-        "start_time": _seconds(request.start_ns),
-        "end_time": _seconds(request.end_ns - 1),
+        # logcli cannot list a tenant's requests if one of these has a fraction.
+        "start_time": request.start_ns // NS_PER_S,
+        "end_time": (request.end_ns - 1) // NS_PER_S,
         "query": request.query,
         "status": each.state.name.lower(),
         "created_at": _seconds(request.created_ns),

@@ -5,6 +5,7 @@ from functools import cache
 from typing import Annotated, Any
 
 from fastapi import APIRouter, Query
+from starlette.responses import Response
 
 from loki_py.api.dependencies import Tenant, TheStatus
 from loki_py.api.http.parameters import parse_duration
@@ -45,6 +46,16 @@ async def all_refusals(request: LokiRequest, service: TheStatus) -> EncodedRespo
 async def tenant_ingesters(tenant: Tenant, service: TheStatus) -> EncodedResponse:
     """The ingesters that get the tenant's pushes, or may hold its unflushed lines."""
     return json_response({"ingesters": await service.ingesters_of(tenant)})
+
+
+@actions.post("/accept_loss", status_code=204)
+async def accept_loss(
+    service: TheStatus,
+    loss_id: Annotated[str, Query(alias="id", description="From `/status`.")] = "",
+) -> Response:
+    """Go on without lost entries, so that the queries which they affect succeed."""
+    await service.accept_loss(loss_id)
+    return Response(status_code=204)
 
 
 @actions.post("/loki/api/v1/release_streams")

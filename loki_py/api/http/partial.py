@@ -1,11 +1,11 @@
-"""Decide whether a request gets a partial response while ingesters are absent."""
+"""Decide whether a request gets a partial response while entries are missing."""
 
 from loki_py.api.http.requests import LokiRequest
 from loki_py.errors import ValidationFailed
 from loki_py.model.partial_responses import OFFER, PARAMETER
 from loki_py.querier.sources.federation import SEPARATOR
 
-ADVICE = f"With {OFFER}, a query returns what the other ingesters and the bucket have."
+ADVICE = f"With {OFFER}, a query returns the remaining entries."
 
 _TRUE = {"1", "t", "T", "true", "True", "TRUE"}
 _FALSE = {"0", "f", "F", "false", "False", "FALSE"}

@@ -1,10 +1,11 @@
 """Find what is wrong with this process, for the status. Used on one event loop."""
 
 import shutil
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import islice
 from pathlib import Path
 from typing import TypeAlias
 
@@ -22,6 +23,7 @@ from loki_py.compaction.service import Compactor
 from loki_py.config.units import print_duration
 from loki_py.errors import ObjectNotFound, Unavailable
 from loki_py.ingester.service import Ingester
+from loki_py.model.losses import Loss
 from loki_py.model.problems import Kind
 from loki_py.model.process_status import CompactorStatus, DiskUsage, ProcessStatus
 from loki_py.ruler.store import RuleStore
@@ -39,6 +41,9 @@ ROUND_NS_MAX = 3 * HOUR_NS
 """A round of flushes or of compaction that runs longer is reported."""
 
 TEXT_CHARS_MAX = 600
+
+LOSSES_MAX = 100
+"""How many losses a process lists; further ones follow when these have ended."""
 
 Findings: TypeAlias = Iterator[tuple[Kind, str]]
 """Kinds of problems, each with its cause; an empty cause means no problem."""
@@ -95,6 +100,7 @@ class SelfCheck:
             unflushed_age_s=None if age_ns is None else age_ns // NS_PER_S,
             compactor=self._compactor_status(),
             refusals=tuple(self.base.refusals.recent()),
+            losses=tuple(islice(self._losses(), LOSSES_MAX)),
         )
 
     def problems(self) -> dict[str, str]:
@@ -110,6 +116,14 @@ class SelfCheck:
     def tenants(self) -> list[str]:
         ingester = self.ingester
         return ingester.tenants() if ingester and ingester.is_running else []
+
+    def _losses(self) -> Iterator[Loss]:
+        if (
+            self.ingester and not self.base.config.is_clustered
+        ):  # else the ring has them
+            yield from self.ingester.losses.known()
+        if self.compactor:
+            yield from self.compactor.losses()
 
     def _of_process(self) -> Findings:
         cluster = self.cluster_status()
@@ -153,7 +167,7 @@ class SelfCheck:
         yield Kind.FLUSH_FAILS, ingester.flush_error
         yield Kind.FLUSH_LOST, ingester.audit.problem
         yield Kind.DISK_FAILS, ingester.disk_error or self.probes["disk-probe"].error
-        yield Kind.LOCAL_DATA_MISSING, "; ".join(ingester.missing)
+        yield Kind.LOCAL_DATA_MISSING, _summary_of(ingester.losses.known())
         if (delay_ns := ingester.flush_delay_ns) > FLUSH_DELAY_NS_MAX:
             text = f"the due tenants are not all flushed after {_minutes_of(delay_ns)}"
             yield Kind.FLUSH_OVERDUE, text
@@ -161,6 +175,7 @@ class SelfCheck:
     def _of_compactor(self) -> Findings:
         if (compactor := self.compactor) is None:
             return
+        yield Kind.OBJECTS_VANISHED, _summary_of([*compactor.losses()])
         yield Kind.COMPACTION_FAILS, compactor.progress.failure
         yield Kind.DELETION_HELD, "; ".join(compactor.hold_reasons())
         yield Kind.EXPIRY_WAITS, compactor.tools.policy.holds.waiting_expiry()
@@ -217,6 +232,11 @@ class SelfCheck:
             usage = DiskUsage(str(folder), round(used / max(used + free, 1), 4), free)
             by_device.setdefault(folder.stat().st_dev, usage)
         self._disks = tuple(by_device.values())
+
+
+def _summary_of(losses: Sequence[Loss]) -> str:
+    count = f"{len(losses)} losses, such as: " if len(losses) > 1 else ""
+    return count + losses[0].message if losses else ""
 
 
 def _minutes_of(duration_ns: int) -> str:

@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import os
 from collections.abc import Callable, Collection, Iterator, Sequence
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -12,23 +12,37 @@ from prometheus_client import CollectorRegistry
 
 from loki_py.app.checks.limit_checks import overrides_of
 from loki_py.app.environment import SYSTEM
-from loki_py.app.stores import WiredStore, store_of
+from loki_py.app.stores import WiredStore, ledger_of, store_of
 from loki_py.backup.command import check_complete
 from loki_py.backup.local_checks import local_findings
 from loki_py.base.runtime.clock import Clock, SystemClock
 from loki_py.base.system.ownership import keeping_owners
-from loki_py.compaction.verify import Finding, RebuiltDay, findings_of, rebuild_index
+from loki_py.compaction.verify import (
+    Finding,
+    RebuiltDay,
+    findings_of,
+    losses_in,
+    rebuild_index,
+)
 from loki_py.compaction.workspace import Workspace
 from loki_py.config.schema import Config
 from loki_py.datadir.lock import DataLock
 from loki_py.datadir.volumes import Volumes
 from loki_py.deletion.removals import Removals
 from loki_py.deletion.requests import RequestState
+from loki_py.deletion.retention import retention_of
 from loki_py.deletion.store import DeleteStore
-from loki_py.errors import ConfigInvalid, NotReady, ObjectNotFound, Unavailable
+from loki_py.errors import (
+    ConfigInvalid,
+    EntriesMissing,
+    NotReady,
+    ObjectNotFound,
+    Unavailable,
+)
 from loki_py.ingester.blocks.store import HotFlush
 from loki_py.ingester.blocks.unflushed import hot_flushes, unflushed_tenants
 from loki_py.ingester.flush.checks import FlushChecks
+from loki_py.model.tombstones import FOR_EVER, Tombstones
 from loki_py.ring.kv.etcd import EtcdKv
 from loki_py.ring.settings import RingSettings
 from loki_py.ring.watcher import RingWatcher
@@ -61,16 +75,24 @@ def verify_all(
     with _store_to_read(config) as wired:
         store = wired.store
         flushes = hot_flushes(Path(config.block_directory)) if has_disk else {}
-        chosen = _chosen(store, tenants, flushes)
+        ledger = ledger_of(config, wired, SystemClock())
+        recorded = {*flushes, *ledger.pages_by_tenant()}
+        chosen = _chosen(store, tenants, recorded)
         # With a forgotten prefix, its first folder looks like an empty tenant.
         if config.common.storage.remote and not any(
-            each in flushes or has_objects(store, each) for each in chosen
+            each in recorded or has_objects(store, each) for each in chosen
         ):
             raise ConfigInvalid("the bucket has no tenant; check its name and prefix")
         for tenant in chosen:
             lost = _lost_flushes(config, store, tenant, flushes.get(tenant, ()))
             yield from dict.fromkeys(lost.values())
-            for finding in findings_of(store, tenant, partial(on_pack, tenant)):
+            from_ns, on_own = (
+                cache(partial(_retained_from_ns, config, tenant)),
+                partial(on_pack, tenant),
+            )
+            for finding in findings_of(
+                store, tenant, on_own, ledger, retained_from_ns=from_ns
+            ):
                 if not any(key in finding.problem for key in lost):
                     yield finding
     if not tenants:
@@ -78,6 +100,16 @@ def verify_all(
         yield from local_findings(*map(Path, folders))
         for record in Volumes(config).missing():
             yield Finding(record.problem, record.remedy)
+
+
+def _retained_from_ns(config: Config, tenant: str) -> int:
+    """Return the tenant's oldest unexpired timestamp."""
+    retention = FOR_EVER
+    if config.compactor.retention_enabled:
+        overrides = overrides_of(config, CollectorRegistry())
+        overrides.load()
+        retention = retention_of(overrides.limits_of(tenant))
+    return Tombstones((), retention, SystemClock().now_ns()).retained_from_ns
 
 
 def _lost_flushes(
@@ -138,7 +170,11 @@ def sql_database(config: Config, tenant: str) -> Iterator[SqlDatabase]:
             raise ConfigInvalid(f"name one of the {len(tenants)} tenants with --org-id")
         space = Workspace(wired.store, "sql", Path(), SystemClock())
         tenant = tenants[0] if tenants else config.no_auth_tenant
-        states = [each.state for each in DeleteStore(wired.store).list(tenant)]
+        ledger = ledger_of(config, wired, space.clock)
+        states = [each.state for each in DeleteStore(wired.store, ledger).list(tenant)]
+        from_ns = cache(partial(_retained_from_ns, config, tenant))
+        for loss in losses_in(ledger, tenant, retained_from_ns=from_ns):
+            raise EntriesMissing(str(loss))
         table = live_table(space, tenant)
         with connect(wired.store, table, wired.location()) as database:
             pending = states.count(RequestState.RECEIVED)
@@ -180,8 +216,9 @@ def rebuild_all(
         _store_of(config, opened=True) as wired,
     ):
         space = Workspace(wired.store, "rebuild", folder, clock)
-        for tenant in _chosen(wired.store, tenants):
-            for found in rebuild_index(space, tenant):
+        ledger = ledger_of(config, wired, clock)
+        for tenant in _chosen(wired.store, tenants, ledger.pages_by_tenant()):
+            for found in rebuild_index(space, tenant, ledger):
                 yield tenant, found
 
 

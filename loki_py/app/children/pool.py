@@ -1,6 +1,6 @@
 """Give the main process its pool of workers, and construct what it serves to them."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
@@ -58,12 +58,17 @@ def mirror_settings(base: Base, log_level: LogLevel) -> None:
 
 
 def serve_workers(
-    base: Base, process: Process, ingesters: Ingesters, security: Security, front: Front
+    base: Base,
+    process: Process,
+    ingesters: Ingesters,
+    security: Security,
+    front: Front,
+    on_vanished: Callable[[str], None],
 ) -> None:
     """Connect the pool to the components of the main process."""
     pool, labels = base.workers, LabelCache()
     assert pool is not None
-    reads = _read_calls_of(base, pool, ingesters)
+    reads = _read_calls_of(base, pool, ingesters, on_vanished)
     retentions = RecordedRetentions(base, ingesters.cluster)
 
     def queriers() -> list[str]:
@@ -101,7 +106,12 @@ def serve_workers(
     pool.serving, pool.is_stopping = serving, lambda: process.lifecycle.draining
 
 
-def _read_calls_of(base: Base, pool: WorkerPool, ingesters: Ingesters) -> ReadCalls:
+def _read_calls_of(
+    base: Base,
+    pool: WorkerPool,
+    ingesters: Ingesters,
+    on_vanished: Callable[[str], None],
+) -> ReadCalls:
     own, partial_source = ingesters.own, ingesters.partial_source
     return ReadCalls(
         sources={
@@ -110,6 +120,7 @@ def _read_calls_of(base: Base, pool: WorkerPool, ingesters: Ingesters) -> ReadCa
             "backlog": ingesters.backlog_source,
         },
         on_lost=ingesters.on_lost,
+        on_vanished=on_vanished,
         on_damaged=own.note_damaged if own else lambda _: False,
         store_check=base.store.check,
         references=pool.references,

@@ -27,7 +27,7 @@ from loki_py.app.environment import Environment
 from loki_py.app.ingester import Ingesters, query_resources_of
 from loki_py.app.querier import ReadPath, querier_component
 from loki_py.app.security import security_of, sites_of
-from loki_py.app.stores import store_of
+from loki_py.app.stores import ledger_of, store_of
 from loki_py.app.tenancy import tenancy_for
 from loki_py.base.runtime.lifecycle import Lifecycle
 from loki_py.base.runtime.logs import LogLevel
@@ -85,7 +85,9 @@ class WiredWorker:
         security = security_of(base, lambda: True)  # `WorkerFront` checks it
         self.certificates = security.certificates.http
         self._ingesters = ingesters = self._ingesters_of(base)
-        self._reads = reads = ReadPath(base, ingesters, deletion_of(base, None))
+        self._reads = reads = ReadPath(
+            base, ingesters, deletion_of(base, None), self._main_reads.note_vanished
+        )
         self._panels = _panel_calls_of(ingesters, reads)
         router = PanelRouter(setup.number, self._peers)
         querier = querier_component(base, ingesters, reads, router.forward)
@@ -206,6 +208,7 @@ def _base_of(setup: Setup, main: Link, environment: Environment) -> Base:
     def check_in_main() -> bool:
         return main.submit(main.proxy(ReadCalls).check_store()).result()
 
+    store = store_of(config, environment, registry, check_in_main=check_in_main)
     return Base(
         config=config,
         roles=setup.roles & {"distributor", "querier"},
@@ -213,7 +216,8 @@ def _base_of(setup: Setup, main: Link, environment: Environment) -> Base:
         instance_id=setup.instance_id,
         registry=registry,
         overrides=overrides_of(config, registry),
-        store=store_of(config, environment, registry, check_in_main=check_in_main),
+        store=store,
+        ledger=ledger_of(config, store, environment.clock),
         refusals=main.proxy(RefusalLog),
         tenancy=replace(tenancy_for(config), keeper=main.proxy(TenancyKeeper)),
         loop_lag=LoopLag(registry),
@@ -225,7 +229,7 @@ def _base_of(setup: Setup, main: Link, environment: Environment) -> Base:
 
 def _panel_calls_of(ingesters: Ingesters, reads: ReadPath) -> PanelCalls:
     querier = reads.new_querier(reads.limits, shards=ingesters.shards)
-    allowing_partial = querier.reading(ingesters.partial_source or ingesters.source)
+    allowing_partial = querier.allowing_partial(ingesters.partial_source)
     return PanelCalls({"complete": querier, "partial": allowing_partial})
 
 

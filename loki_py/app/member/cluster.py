@@ -22,7 +22,7 @@ from loki_py.app.member.ring_ingester import (
 from loki_py.app.member.rings import ProcessRings, rings_of
 from loki_py.app.member.routing import Routing, load_exchange_of, routing_of
 from loki_py.app.member.settings import index_lag_ns
-from loki_py.app.member.shared_formats import TENANCY
+from loki_py.app.member.shared_formats import LEDGERS, TENANCY
 from loki_py.base.runtime.lifecycle import Hooks, ReadinessCheck, Service
 from loki_py.base.time_units import NS_PER_S
 from loki_py.cluster.loads.exchange import LoadExchange
@@ -93,6 +93,11 @@ class Cluster:
         )
         return any(TENANCY not in each.reads for each in entries)
 
+    def all_keep_ledgers(self) -> bool:
+        """Return whether every compactor records the packs that it deletes."""
+        compactors = self.rings.compactors.watcher.ring.instances.values()
+        return all(LEDGERS in each.reads for each in compactors)
+
     def ask(
         self, ingester: InstanceDesc, method: str, request: object, kind: type[Header]
     ) -> Awaitable[Header]:
@@ -100,7 +105,7 @@ class Cluster:
         return self.pool.peer_of(ingester).ask(method, request, kind)
 
     async def accept(self, loss_id: str) -> None:
-        """Clear the warning about a possible loss, or with "store" accept our store."""
+        """Accept a possible loss, or with "store" accept our store."""
         if loss_id == "store":
             await self.proofs.store.accept()
         else:
@@ -257,6 +262,7 @@ def _replicas_of(
             replication_factor=placement.replication_factor,
             zone_aware=placement.zone_aware,
             own_id=own_id,
+            ahead_ns=lambda tenant: base.overrides.limits_of(tenant).creation_grace_ns,
         ),
         feed=ReplicatedFeed(
             ring,

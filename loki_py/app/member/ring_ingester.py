@@ -81,6 +81,7 @@ def ring_ingester_of(
         unflushed_since_ns=ingester.unflushed_since_ns,
         store_mark=lambda: store_proof.mark_key,
         rollbacks=rings.rollbacks,
+        losses=ingester.losses,
         clock=base.clock,
     )
     return RingIngester(

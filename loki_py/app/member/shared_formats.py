@@ -20,9 +20,10 @@ from loki_py.model import tenancy
 from loki_py.ring import encoding
 from loki_py.ruler import alert_store
 from loki_py.ruler import store as rule_store
-from loki_py.storage import identity
+from loki_py.storage import identity, ledger
 from loki_py.wire import messages
 
+LEDGERS = "ledgers"
 TENANCY = "tenancy"
 
 READS: Mapping[str, int] = {
@@ -31,6 +32,7 @@ READS: Mapping[str, int] = {
     "claims": claims.VERSION,
     "deletes": requests.VERSION,
     "index": files.FORMAT_VERSION,
+    LEDGERS: ledger.VERSION,
     MEMBER_PROOFS: 1,
     "messages": messages.VERSION,
     "packs": pack_format.FORMAT_VERSION,

@@ -214,10 +214,14 @@ class BlockFile:
             if getattr(self._blocks[block], column):
                 self._sections.section(kind, block, self._sections.medium.state())
 
-    def is_intact(self) -> bool:
-        """Return whether all blocks match their checksums; reads the whole file."""
+    def is_intact(self, tenant: str | None = None) -> bool:
+        """Return whether all blocks, or a tenant's, match their checksums."""
+        blocks = range(len(self._blocks))
+        if tenant is not None:
+            number = self._numbers[tenant]
+            blocks = range(*self._block_starts[number : number + 2].tolist())
         try:
-            for block in range(len(self._blocks)):
+            for block in blocks:
                 self.check(block)
         except CorruptData:
             return False

@@ -2,7 +2,7 @@
 
 import json
 import sys
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC
 from functools import partial
@@ -88,7 +88,7 @@ File = Annotated[
 ]
 Json = Annotated[bool, typer.Option("--json", help="Print one JSON object per line.")]
 Check = Annotated[
-    bool, typer.Option("--check", help="Read the whole file and verify its checksums.")
+    bool, typer.Option("--check", help="Verify all checksums; exit with 1 on damage.")
 ]
 Segments = Annotated[
     Path,
@@ -119,7 +119,7 @@ def wal(
 
     if selector is None and tenant is None:
         rows = (row for _, buffer in _segments_in(path) for row in wal_rows(buffer))
-        print_rows(rows, as_json=as_json)
+        _print_checked(rows, lambda row: row["kind"] == "damaged", as_json=as_json)
         return
     try:
         matchers = () if selector is None else parse_selector(selector, allows_any=True)
@@ -163,17 +163,19 @@ def _segments_in(path: Path) -> "Iterator[tuple[Path, pa.Buffer]]":
 @app.command()
 def blocks(path: File, *, check: Check = False, as_json: Json = False) -> None:
     """Print the tenants, blocks and streams of a block file."""
-    from loki_py.chunks.inspect import block_file_rows  # noqa: PLC0415
+    from loki_py.chunks.inspect import block_file_rows, is_damaged  # noqa: PLC0415
 
-    print_rows(block_file_rows(_mapped(path), check=check), as_json=as_json)
+    _print_checked(
+        block_file_rows(_mapped(path), check=check), is_damaged, as_json=as_json
+    )
 
 
 @app.command()
 def pack(path: File, *, check: Check = False, as_json: Json = False) -> None:
     """Print the sections, row groups and chunks of a pack."""
-    from loki_py.chunks.inspect import pack_rows  # noqa: PLC0415
+    from loki_py.chunks.inspect import is_damaged, pack_rows  # noqa: PLC0415
 
-    print_rows(pack_rows(_mapped(path), check=check), as_json=as_json)
+    _print_checked(pack_rows(_mapped(path), check=check), is_damaged, as_json=as_json)
 
 
 @app.command()
@@ -192,6 +194,23 @@ def _mapped(path: Path) -> "pa.Buffer":
         return pa.py_buffer(b"")
     with pa.memory_map(str(path)) as file:
         return file.read_buffer()
+
+
+def _print_checked(
+    rows: Iterable[Row], is_damaged: Callable[[Row], bool], *, as_json: bool
+) -> None:
+    """Print all rows; then exit with 1 if one of them shows damage."""
+    has_damage = False
+
+    def noted(row: Row) -> Row:
+        nonlocal has_damage
+        has_damage |= is_damaged(row)
+        return row
+
+    print_rows(map(noted, rows), as_json=as_json)
+    if has_damage:
+        say("the file is damaged")
+        raise typer.Exit(1)
 
 
 def print_rows(rows: Iterable[Row], *, as_json: bool = False) -> None:

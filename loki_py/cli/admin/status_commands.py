@@ -1,4 +1,4 @@
-"""The commands `status`, `ingesters`, `refusals` and `release-streams`."""
+"""The commands that show the status, and those that end what it reports."""
 
 import json
 import textwrap
@@ -10,7 +10,7 @@ import typer
 
 from loki_py.base.time_units import NS_PER_S
 from loki_py.cli.connection import Connection
-from loki_py.cli.options import option
+from loki_py.cli.options import argument, option
 from loki_py.cli.terminal import inert_row, say, shown_json
 from loki_py.client.connection import Connections, RequestFailed, path_of
 
@@ -38,6 +38,24 @@ def status(*, output: Output = "default", connection: Connection) -> None:
         print("\n".join(map(inert_row, _status_lines(found))))
     if not found["healthy"]:
         raise typer.Exit(1)
+
+
+def accept_loss(
+    ids: Annotated[list[str] | None, argument("As `status` lists them.", "ID…")] = None,
+    *,
+    every: Annotated[bool, option("All that `status` lists.", "--all")] = False,
+    connection: Connection,
+) -> None:
+    """Go on without lost lines, so that the queries which they affect succeed."""
+    if bool(ids) == every:
+        raise typer.BadParameter("name the losses that `status` lists, or give --all")
+    client = connection.client()
+    listed = () if ids else json.loads(client.get("/status"))["losses"]
+    for loss_id in (chosen := dict.fromkeys(ids or (each["id"] for each in listed))):
+        client.post(path_of("/accept_loss", [("id", loss_id)]), b"", {})
+        print(inert_row(f"Accepted {loss_id}."))
+    if not chosen:
+        print("No loss is known.")
 
 
 def ingesters(*, output: Output = "default", connection: Connection) -> None:
@@ -142,6 +160,10 @@ def _status_lines(found: Json) -> Iterator[str]:
     for each in found["problems"]:
         yield ""
         yield from _wrapped(f"{each['severity'].upper()}: {each['message']}", "")
+        yield from _wrapped(f"Remedy: {each['remedy']}", "  ")
+    for each in found.get("losses", ()):
+        yield ""
+        yield from _wrapped(f"LOSS {each['id']}: {each['message']}", "")
         yield from _wrapped(f"Remedy: {each['remedy']}", "  ")
     if affected := found.get("affected"):
         yield from ("", *_affected_lines(affected))

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, 
 from dataclasses import KW_ONLY, dataclass, field, replace
 from typing import Any, Generic, Protocol, TypeVar
 
-from loki_py.errors import LokiError, RequestRejected
+from loki_py.errors import EntriesMissing, LokiError, RequestRejected
 from loki_py.holders.affected import Affected, affected_by
 from loki_py.holders.claims.desc import Claims
 from loki_py.holders.desc import Key, Tenure
@@ -51,6 +51,7 @@ class Collector(Generic[T]):
     """The calls of one read; their outcome is in `tracker`.
 
     Attributes:
+        losses_in: returns what a response says that its ingester has lost, or "".
         tenant, end_ns: the read needs that tenant's entries before this timestamp.
         accepts_loss: whether to wait for all responses of a read that is lost.
         spare_s: how long to wait for a slow ingester that the read can do without.
@@ -60,6 +61,7 @@ class Collector(Generic[T]):
     call: Callable[[InstanceDesc], Awaitable[T]]
     _: KW_ONLY
     claims: ClaimSource
+    losses_in: Callable[[T], str]
     tenant: str
     end_ns: int
     accepts_loss: bool
@@ -128,11 +130,12 @@ class Collector(Generic[T]):
                 return_when=asyncio.FIRST_COMPLETED,
             )
             is_overdue |= not done and not spare
-            if not done or any(task.exception() for task in done):
-                self._begin(spare)
-                spare = ()
+            failures_count = len(self.tracker.failed)
             for task in done:
                 self._record(task)
+            if not done or len(self.tracker.failed) > failures_count:
+                self._begin(spare)
+                spare = ()
 
     def _unfinished(self) -> "list[asyncio.Future[Any]]":
         return [*self._running, *([self._lookup] if self._lookup else ())]
@@ -166,4 +169,7 @@ class Collector(Generic[T]):
         except LokiError as error:
             self.tracker.fail(name, error)
         else:
-            self.tracker.succeed(name)
+            if losses := self.losses_in(self._found[name]):
+                self.tracker.fail(name, EntriesMissing(losses))
+            else:
+                self.tracker.succeed(name)

@@ -5,7 +5,8 @@ result needs, and calls the rest if a call fails or is slow. It stops waiting on
 acknowledged entry must be on an ingester that has responded. If too few ingesters
 respond, it looks up the claims of the others. If the read may still lack an entry, it
 fails with an error that names them. An incomplete result is never presented as
-complete.
+complete. An ingester that reports a loss counts as one that has failed, because other
+replicas may have the entries.
 
 An instance that was lost during a query is left out for a while, if reads are complete
 without it, so that a repeated query does not fail again.
@@ -14,7 +15,7 @@ without it, so that a repeated query does not fail again.
 import asyncio
 import copy
 import itertools
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Generic, NamedTuple, Protocol, TypeVar
@@ -36,10 +37,13 @@ from loki_py.cluster.replicas.collection import (
     ClaimSource,
     Collector,
 )
-from loki_py.errors import IngestersAbsent
+from loki_py.errors import EntriesMissing
 from loki_py.holders.affected import WHY_UNKNOWN
+from loki_py.holders.claims.desc import reaches
 from loki_py.holders.read_quorum import ReadOutcome, ReadSet, ReadTracker
+from loki_py.holders.repairs import loss_of
 from loki_py.model.labels import LabelSet
+from loki_py.model.losses import warnings_about
 from loki_py.model.matchers import Conditions
 from loki_py.model.partial_responses import WARNING_PREFIX
 from loki_py.ring.desc import InstanceDesc
@@ -70,9 +74,7 @@ class Suspects:
         return self._until_ns.keys()
 
 
-T = TypeVar("T")
-
-"""Counts are stored on a schedule of their own, so claims do not cover them."""
+T = TypeVar("T", bound=Selection | WithWarnings[object])
 
 
 class _Responses(NamedTuple, Generic[T]):
@@ -94,6 +96,7 @@ class ReplicatedSource:
     Args:
         own_id: the ingester of this process, if there is one. It is always read, and
             preferred among equal replicas, because reading it needs no gRPC call.
+        ahead_ns: how far ahead of the clock a tenant's entries may be.
     """
 
     def __init__(
@@ -106,7 +109,9 @@ class ReplicatedSource:
         replication_factor: int,
         zone_aware: bool,
         own_id: str = "",
+        ahead_ns: Callable[[str], int] = lambda _: 0,
     ) -> None:
+        self._ahead_ns = ahead_ns
         self._own_id = own_id
         self._ring = ring
         self._client_of = client_of
@@ -132,13 +137,13 @@ class ReplicatedSource:
         return view
 
     def suspect(self, instance_id: str) -> None:
-        """Leave an instance out for a while, if reads are complete without it."""
-        self._suspects.add(instance_id, self._clock.monotonic_ns())
+        """Leave an instance out for a while, if possible; "" stands for our own."""
+        self._suspects.add(instance_id or self._own_id, self._clock.monotonic_ns())
 
     async def select(self, tenant: str, scan: Scan) -> Selection:
         """Return the ingesters' matching fragments; each replica has its own origins.
 
-        Raises: IngestersAbsent.
+        Raises: EntriesMissing.
         """
         wait_for_all = self._waits_for_all or bool(self._flushed.get(tenant))
         responses, read = await self._responses(
@@ -171,9 +176,7 @@ class ReplicatedSource:
             fragments,
             covered,
             per_replica(sum(each.chunks_matched for each in found)),
-            self._warnings(
-                read, {name: each.missing for name, each in responses.items()}
-            ),
+            await self._warnings(read, (scan.since or scan).start_ns),
             ingesters_count=len(found),
             skipped=Skipped(
                 outside_time=per_replica(total.outside_time),
@@ -195,7 +198,7 @@ class ReplicatedSource:
         )
         return WithWarnings(
             tuple({labels for each in found.values() for labels in each.value}),
-            self._warnings(read, {name: each.warnings for name, each in found.items()}),
+            await self._warnings(read, start_ns),
         )
 
     async def labels(
@@ -217,17 +220,29 @@ class ReplicatedSource:
         )
         return WithWarnings(
             set[str]().union(*(each.value for each in found.values())),
-            self._warnings(read, {n: each.warnings for n, each in found.items()}),
+            await self._warnings(read, start_ns),
         )
 
-    def _warnings(
-        self, read: Collector[T], of_ingesters: Mapping[str, Sequence[str]]
-    ) -> tuple[str, ...]:
-        """Return warnings about absent ingesters, and about data that may be lost."""
-        own = [f"ingester {n}: {t}" for n, found in of_ingesters.items() for t in found]
-        if self._allows_partial and read.tracker.outcome is not ReadOutcome.COMPLETE:
-            own.insert(0, _partial_warning(read))
-        return (*own, *self._ring.read_set().warnings)
+    async def _warnings(self, read: Collector[T], start_ns: int) -> tuple[str, ...]:
+        """Return warnings about absent ingesters, lost disks and wrong settings."""
+        known, tenant, ahead_ns = self._ring.read_set(), read.tenant, self._ahead_ns
+        warnings = known.warnings
+        if markers := {
+            name: marker
+            for name, marker in known.losses.items()
+            if start_ns < marker.repair.began_ns + ahead_ns(tenant)
+        }:
+            claims = await self._claims.claims_of(known, markers.values())
+            losses = (
+                loss_of(name, marker)
+                for name, marker in sorted(markers.items())
+                if marker.tenure not in claims
+                or reaches(claims[marker.tenure], tenant, read.end_ns)
+            )
+            warnings = (*warnings_about(losses), *warnings)
+        if read.tracker.outcome is not ReadOutcome.COMPLETE:
+            warnings = (_partial_warning(read), *warnings)
+        return warnings
 
     async def _responses(
         self,
@@ -245,7 +260,7 @@ class ReplicatedSource:
             repeated: a scan that should go to the same ingesters each time, because
                 only they know what is new to it. Other reads take turns.
 
-        Raises: IngestersAbsent; RequestRejected if an instance refuses the request.
+        Raises: EntriesMissing; RequestRejected if an instance refuses the request.
         """
         turn = crc32(repr((tenant, repeated.matchers)).encode()) if repeated else None
         is_refresh = bool(repeated and repeated.since and repeated.since.positions)
@@ -262,6 +277,7 @@ class ReplicatedSource:
                 tracker,
                 lambda instance: call(self._client_of(instance)),
                 claims=self._claims,
+                losses_in=_losses_in,
                 tenant=tenant,
                 end_ns=end_ns,
                 accepts_loss=self._allows_partial and not left_out,
@@ -271,7 +287,7 @@ class ReplicatedSource:
             found = await collector.collect(spare, wait_for_all=wait_for_all)
             if collector.accepts_loss or tracker.outcome is ReadOutcome.COMPLETE:
                 return _Responses(found, collector)
-        raise IngestersAbsent(_reason_lost(collector))
+        raise EntriesMissing(_reason_lost(collector))
 
     def _spare_of(self, tracker: ReadTracker, turn: int | None) -> list[InstanceDesc]:
         """Return the instances to call only if others fail or are slow.
@@ -302,6 +318,11 @@ async def _fragments_of(
         is_quick = are_few(fragments) and (not own or own.are_digests_cached)
         fragments, left_out = assign() if is_quick else await asyncio.to_thread(assign)
     return scoped(fragments), left_out
+
+
+def _losses_in(response: Selection | WithWarnings[object]) -> str:
+    texts = response.missing if isinstance(response, Selection) else response.warnings
+    return "; ".join(text.removeprefix(WARNING_PREFIX) for text in texts)
 
 
 def _reason_lost(read: Collector[T]) -> str:

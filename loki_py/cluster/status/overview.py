@@ -10,6 +10,8 @@ from loki_py.cluster.status.members import ListedMember
 from loki_py.cluster.status.ring_status import UNKNOWN_RELEASE, ClusterStatus
 from loki_py.config.units import print_duration
 from loki_py.holders.affected import Affected
+from loki_py.holders.repairs import WAY_BACK
+from loki_py.model.losses import Loss
 from loki_py.model.problems import KINDS, Kind, Problem, in_order, listed
 from loki_py.model.process_status import CompactorStatus, DiskUsage, ProcessStatus
 from loki_py.ring.lookup import quorum_of
@@ -56,6 +58,15 @@ class Part(msgspec.Struct, frozen=True):
     detail: str
 
 
+class ListedLoss(msgspec.Struct, frozen=True):
+    """A known loss; the fields are those of the API. `tenant` is empty if unknown."""
+
+    id: str
+    tenant: str
+    message: str
+    remedy: str
+
+
 class Overview(msgspec.Struct, frozen=True):
     """The response of `/status`; `affected` is None if no query fails."""
 
@@ -65,6 +76,7 @@ class Overview(msgspec.Struct, frozen=True):
     parts: list[Part]
     cluster: ClusterStatus
     affected: Affected | None
+    losses: list[ListedLoss]
 
 
 def overview_of(
@@ -84,7 +96,11 @@ def overview_of(
     kinds = {each.kind for each in problems}
     parts = _parts_of(cluster, shown, [status for _, status in statuses], kinds)
     problems = in_order(_with_effect(problems, affected))
-    return Overview(not problems, problems, shown, parts, cluster, affected)
+    known = [Loss(each.id, each.warning, WAY_BACK) for each in cluster.losses]
+    losses = [ListedLoss(each.id, "", each.cause, each.remedy) for each in known]
+    reported = dict.fromkeys(each for _, status in statuses for each in status.losses)
+    losses += (ListedLoss(e.id, e.tenant, e.message, e.remedy) for e in reported)
+    return Overview(not problems, problems, shown, parts, cluster, affected, losses)
 
 
 def _with_effect(problems: list[Problem], affected: Affected | None) -> list[Problem]:
@@ -173,7 +189,7 @@ def _problem_of(
 _KINDS_OF_PART = {
     "replication": (Kind.INGESTERS_MISSING, Kind.TOO_FEW_INGESTERS, Kind.POSSIBLE_LOSS),
     "etcd": (Kind.ETCD_UNREACHABLE, Kind.ETCD_UNWRITABLE, Kind.ETCD_SERVER_DOWN),
-    "bucket": (Kind.BUCKET_FAILS, Kind.FLUSH_FAILS),
+    "bucket": (Kind.BUCKET_FAILS, Kind.FLUSH_FAILS, Kind.OBJECTS_VANISHED),
     "cache": (Kind.CACHE_FAILS,),
     "unflushed": (Kind.FLUSH_FAILS, Kind.FLUSH_OVERDUE),
     "compaction": (

@@ -151,7 +151,9 @@ def repairs_in(keys: Keys, configured: Placement) -> tuple[RunningRepair, ...]:
 
 def losses_in(keys: Keys) -> tuple[PossibleLoss, ...]:
     found = sorted(repairs.losses_in(keys).items())
-    return tuple(PossibleLoss(name, repairs.warning_of(each)) for name, each in found)
+    return tuple(
+        PossibleLoss(name, repairs.loss_of(name, each).message) for name, each in found
+    )
 
 
 def releases_of(instances: Iterable[InstanceDesc]) -> tuple[Release, ...]:

@@ -40,12 +40,14 @@ class StatusService:
     Attributes:
         calls: has the statuses that were relayed to this process.
         own_member: stands for this process while the rings do not list it.
+        accept_loss: ends the known loss with this id; may raise LokiError.
         ask, of_tenants: None in a single process.
     """
 
     own: OwnProcess
     calls: StatusCalls
     own_member: ListedMember
+    accept_loss: Callable[[str], Awaitable[None]]
     listed_members: Callable[[], Sequence[ListedMember]] = tuple
     cluster_status: Callable[[], ClusterStatus] = ClusterStatus
     ask: Ask | None = None

@@ -51,7 +51,7 @@ class Holdings(Protocol):
     """What an ingester holds."""
 
     @property
-    def missing(self) -> tuple[str, ...]: ...
+    def has_losses(self) -> bool: ...
 
     def tenants(self) -> list[str]: ...
 
@@ -161,8 +161,8 @@ class OwnClaims:
     def _needs_voucher(self, holdings: Holdings) -> bool:
         if self._is_vouched:
             return self._clock.monotonic_ns() >= self._renewal_ns
-        # Only the ingester itself could warn of entries that it has lost.
-        return not holdings.missing
+        # Only the ingester itself could tell of entries that it has lost.
+        return not holdings.has_losses
 
     def _uncovered(self, oldest_ns: Mapping[str, int]) -> dict[str, int]:
         return self._ledger.uncovered(oldest_ns) if self._offered else {}
@@ -234,7 +234,7 @@ class OwnClaims:
 
     async def _narrow(self, holdings: Holdings) -> None:
         async with self._writing:
-            if self._is_vouched and not holdings.missing:
+            if self._is_vouched and not holdings.has_losses:
                 changes = self._ledger.narrow(
                     holdings.held_from_ns,
                     now_ns=self._clock.now_ns(),

@@ -72,7 +72,7 @@ class Ledger:
         self.store.put(_receipt_key(prefix, receipt), b"")
 
     def receipts(self, prefix: Prefix) -> Iterator[str]:
-        """Yield the receipts of a prefix in ascending order."""
+        """Yield the receipts of a prefix, in any order."""
         ends = (key[-DIGEST_CHARS:] for key in self.store.list(_done_folder(prefix)))
         # On Azure and GCS, an empty folder is listed like an empty object.
         return (end for end in ends if "/" not in end)
@@ -98,7 +98,7 @@ class Ledger:
         return self._record(_QUARANTINE + digest_of(*ref))
 
     def all_quarantined(self) -> Iterator[Quarantined]:
-        return filter(None, map(self._record, self.store.list(_QUARANTINE)))
+        return filter(None, map(self._record, sorted(self.store.list(_QUARANTINE))))
 
     def quarantined_count(self) -> int:
         return sum(1 for _ in self.store.list(_QUARANTINE))

@@ -54,7 +54,7 @@ class _Receipts:
     def __init__(self, ledger: Ledger, prefix: Prefix) -> None:
         self._ledger, self._prefix = ledger, prefix
         first = islice(ledger.receipts(prefix), RECEIPTS_MAX)
-        self._sorted = np.fromiter(first, f"S{DIGEST_CHARS}")
+        self._sorted = np.sort(np.fromiter(first, f"S{DIGEST_CHARS}"))
         self._is_seen = np.zeros(len(self._sorted), np.bool_)
 
     def mark_seen(self, ref: ObjectRef, etag: str) -> bool:

@@ -36,7 +36,14 @@ class RecordSyntax:
         return Columns(fields.names, fields.column)
 
 
-JSON = RecordSyntax(r'^\s*\{\s*"', json_fields)
+def _lenient_json_fields(lines: pl.Series, names: list[str] | None) -> Fields:
+    """Parse JSON, also with the `NaN` and `Infinity` that Python and others write."""
+    if lines.str.contains("NaN|Infinity").any():
+        lines = lines.str.replace_all(r"([:,\[]\s*)[-+]?(?:NaN|Infinity)\b", "${1}null")
+    return json_fields(lines, names)
+
+
+JSON = RecordSyntax(r'^\s*\{\s*"', _lenient_json_fields)
 LOGFMT = RecordSyntax(r"^(?:<[0-9]{1,3}>)?[\w.@-]+=\S* .*\w=", logfmt_fields)
 
 

@@ -3,8 +3,8 @@
 Damaged block files and quarantined WAL bytes are never read again, but they stay for
 the operator to examine. If a delete request may cover lines in such a file, a marker
 `<name>.erase` is created beside the file. The file is emptied once the delay has passed
-since this process created or found the marker. The empty file stays, so that queries
-still warn of the missing entries.
+since this process created or found the marker. The empty file stays, so that the loss
+is still known.
 
 Blocking; called on pool threads.
 """

@@ -39,6 +39,8 @@ class FlushRecord(msgspec.Struct, frozen=True, kw_only=True):
         flushed_ns: wall clock at which pack and index were durable.
         duplicates: the number of entries that occurred in more than one file.
         is_merged: whether the flush was dropped because a merge had replaced it.
+        tenants_counts: how many tenants each of the files has. If a file becomes
+            unreadable, that shows whether all of it is flushed.
     """
 
     version: int = VERSION
@@ -49,6 +51,7 @@ class FlushRecord(msgspec.Struct, frozen=True, kw_only=True):
     flushed_ns: int
     duplicates: int
     is_merged: bool | msgspec.UnsetType = msgspec.UNSET
+    tenants_counts: tuple[int, ...] | msgspec.UnsetType = msgspec.UNSET
 
     @property
     def index_key(self) -> str:

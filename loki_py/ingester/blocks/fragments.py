@@ -8,7 +8,7 @@ import numpy as np
 
 from loki_py.chunks.block.parts import BlockPart, PartSize
 from loki_py.chunks.block.rows import BlockRows
-from loki_py.errors import CorruptData, DataUnreadable
+from loki_py.errors import CopyDamaged, CorruptData
 from loki_py.ingester.blocks.store import BlockStore, LocalFile, TenantPart
 from loki_py.ingester.head.fragments import SelectedStreams
 from loki_py.model.batch import EntryBatch, Rows, StreamIndex
@@ -177,7 +177,7 @@ class BlockFragment(HotFragment):
             for one in self.part.by_block() if others else ():
                 # Read block by block, so that the error names the damaged one.
                 replace(self, part=one, picks=None)._read(read, stats)  # noqa: SLF001
-            raise DataUnreadable(
+            raise CopyDamaged(
                 f"block {block} of {scan.local.path.name} is damaged: {error}"
             ) from error
         scan.store.note_read(_touched_bytes(stats) - before)
@@ -205,7 +205,7 @@ def fragments_of_files(
 
     A chunk is one stream's part of a block.
 
-    Raises: DataUnreadable if a file was truncated or cannot be read.
+    Raises: CopyDamaged if a file was truncated or cannot be read.
     """
     start_ns, end_ns = wanted.start_ns, wanted.end_ns
     fragments: list[Fragment] = []
@@ -229,7 +229,7 @@ def fragments_of_files(
             )
         except CorruptData as error:
             local.is_damaged = True
-            raise DataUnreadable(f"{local.path.name} is damaged: {error}") from error
+            raise CopyDamaged(f"{local.path.name} is damaged: {error}") from error
         origin = store.origin_of(local, part)
         span = start_ns, end_ns
         scan = FileScan(

@@ -24,7 +24,7 @@ state are called on the event loop. Reading is safe from every thread.
 import asyncio
 import contextlib
 import shutil
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
@@ -129,13 +129,13 @@ class BlockStore:
     Attributes:
         files: open files by generation, ascending.
         records: the records of the flushes that are still in the hot tier, by ULID.
-        missing: a warning message for each block file that was quarantined.
+        on_damaged: called, on any thread, with a block file that was just quarantined.
     """
 
     def __init__(self, folder: Path, sidecar_folder: Path | None = None) -> None:
         self.files: dict[int, LocalFile] = {}
         self.records: dict[str, FlushRecord] = {}
-        self.missing: tuple[str, ...] = ()
+        self.on_damaged: Callable[[Path], None] = lambda _: None
         self._folder = folder
         # The generations of each flush's block files, keyed by the flush's ULID.
         self._generations: dict[str, Sequence[int]] = {}
@@ -148,7 +148,8 @@ class BlockStore:
         """Open all files.
 
         Blocking. Leftovers of interrupted writes are removed. A file whose footer is
-        damaged is renamed, not deleted, so that an operator can examine it.
+        damaged is renamed, so that an operator can examine it; if all its entries are
+        flushed, it is deleted.
 
         Raises: UnknownVersion if a newer release wrote a file; that file is left as is.
         """
@@ -156,12 +157,19 @@ class BlockStore:
         journal.begin(self._folder)
         for leftover in self._folder.glob(f"*{TEMPORARY_SUFFIX}"):
             leftover.unlink()
+        self._read_records()
         last = 0
         for path in sorted(self._folder.glob(f"*{BLOCKS_SUFFIX}")):
             try:
                 local = open_file(path)
             except CorruptData as error:
-                self._quarantine(path, error)
+                if isinstance(error, UnknownVersion) or not self._is_flushed(path):
+                    self._quarantine(path, error)
+                    continue
+                log.warning("damaged copy deleted", path=str(path), reason=str(error))
+                with journal.removing(self._folder, [path.name]):
+                    path.unlink()
+                sync_folder(self._folder)  # before its flush records go
                 continue
             # A file restored from a backup may have the same generation number as
             # another file.
@@ -169,9 +177,20 @@ class BlockStore:
             self.files[last] = local
         # A crash may have come between a file and its record.
         journal.note_added(self._folder, *(f.path.name for f in self.files.values()))
-        damaged = sorted(self._folder.glob(f"*{BLOCKS_SUFFIX}{DAMAGED_SUFFIX}"))
-        self.missing = tuple(map(_warning_of, damaged))
-        self._read_records()
+
+    def quarantined(self) -> list[Path]:
+        """Return the damaged block files. Blocking."""
+        return sorted(self._folder.glob(f"*{BLOCKS_SUFFIX}{DAMAGED_SUFFIX}"))
+
+    def _is_flushed(self, path: Path) -> bool:
+        """Return whether flush records name an unreadable file for all its tenants."""
+        file_id = path.stem.partition("-")[2]
+        counts = {
+            record.tenant: record.tenants_counts[record.files.index(file_id)]
+            for record in self.records.values()
+            if record.tenants_counts and file_id in record.files
+        }
+        return len(counts) in counts.values()
 
     def _read_records(self) -> None:
         """Load the flush records; a lost record only causes a repeated flush."""
@@ -205,7 +224,6 @@ class BlockStore:
             local.is_damaged, path = True, local.path
             log.error("a flush left out damaged blocks", path=str(path), reason=reason)
             copy = path.with_name(path.name + DAMAGED_SUFFIX)
-            self.missing = tuple(sorted({*self.missing, _warning_of(copy)}))
             try:
                 _link_or_copy(path, copy)
             except OSError as error:
@@ -214,6 +232,7 @@ class BlockStore:
                     path=str(copy),
                     reason=str(error),
                 )
+            self.on_damaged(copy)
 
     @staticmethod
     def _quarantine(path: Path, error: CorruptData) -> None:
@@ -335,9 +354,9 @@ class BlockStore:
             if part is not None:
                 yield file, part
 
-    def packs_covered(self, tenant: str) -> frozenset[str]:
-        """Return the tenant's packs whose entries are all in the hot tier."""
-        flushes = {part.flushed for _, part in self.parts_of(tenant) if part.flushed}
+    def packs_covered(self, parts: Iterable[TenantPart]) -> frozenset[str]:
+        """Return the packs whose entries are all in these parts of whole flushes."""
+        flushes = {part.flushed for part in parts if part.flushed}
         return frozenset(pack for ulid in flushes for pack in self.records[ulid].packs)
 
     def origin_of(self, local: LocalFile, part: TenantPart) -> str:
@@ -438,10 +457,6 @@ class BlockStore:
 
     def _record_path(self, ulid: str) -> Path:
         return self._folder / f"{ulid}{FLUSHED_SUFFIX}"
-
-
-def _warning_of(damaged: Path) -> str:
-    return f"{damaged.name} cannot be read: entries that were only there are missing"
 
 
 def _link_or_copy(path: Path, copy: Path) -> None:

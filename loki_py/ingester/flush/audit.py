@@ -201,6 +201,7 @@ class FlushAudit:
         if self.is_stopping:
             return
         verdicts = await self.lanes.call(self.checks.judge, tenant, flushes)
+        await self.lanes.call(self.flusher.ledger.remove, tenant, verdicts.spared)
         for record, _ in flushes:
             if (key := verdicts.lost.get(record.ulid)) is None:
                 self.forget(record)
@@ -232,7 +233,9 @@ class FlushAudit:
         if outcome.damage:
             await call(self.blocks.quarantine_damaged, outcome.damage)
         # Queries would fail on an index file whose pack is missing.
-        useless = [old.index_key, *sorted(verdicts.useless.intersection(old.packs))]
+        packs = sorted(verdicts.useless.intersection(old.packs))
+        await call(self.flusher.ledger.remove, old.tenant, packs)
+        useless = [old.index_key, *packs]
         if not outcome.record.packs:
             useless.append(outcome.index_key)
         for key in useless:

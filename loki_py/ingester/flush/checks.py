@@ -55,12 +55,14 @@ class Verdicts:
         replaced: the ULIDs of the flushes whose remaining entries are in other packs.
         lost: a missing object of each flush that must be uploaded again, by ULID.
         useless: the missing or cut packs that no index file of a merge lists.
+        spared: those of them whose flush is `replaced`, and has no index file either.
     """
 
     removed: Removed
     replaced: set[str] = field(default_factory=set)
     lost: dict[str, str] = field(default_factory=dict)
     useless: set[str] = field(default_factory=set)
+    spared: set[str] = field(default_factory=set)
 
 
 class _IndexSummary(NamedTuple):
@@ -147,6 +149,8 @@ class FlushChecks:
                 verdicts.lost[record.ulid] = min(lacking)
             else:
                 verdicts.replaced.add(record.ulid)
+                if record.index_key not in index:
+                    verdicts.spared.update(verdicts.useless & {*record.packs})
         return verdicts
 
     def _index_of(

@@ -25,7 +25,7 @@ from typing import BinaryIO, NamedTuple, TypeAlias
 import numpy as np
 
 from loki_py.base.runtime.checkpoints import checkpoint
-from loki_py.base.runtime.clock import Clock, new_ulid
+from loki_py.base.runtime.clock import Clock, SystemClock, new_ulid
 from loki_py.base.runtime.logs import logger_of
 from loki_py.chunks.block.parts import BlockPart
 from loki_py.chunks.pack.column_choice import names_by_priority
@@ -47,6 +47,7 @@ from loki_py.scan.spec import TIMES_ONLY, Columns, ReadStats
 from loki_py.shaping.shaper import masked_lines_of
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.confirmed import put_confirmed
+from loki_py.storage.ledger import Ledger
 
 SLICE_BYTES = 8 << 20
 """Approximate size of a slice; entries with the same timestamp are never separated."""
@@ -359,7 +360,9 @@ class Flusher:
         instance_id: str,
         folder: Path,
         write_elsewhere: WriteElsewhere | None = None,
+        ledger: Ledger | None = None,
     ) -> None:
+        self.ledger = ledger or Ledger(store, SystemClock())
         self._write_elsewhere = write_elsewhere
         self._store = store
         self._instance_id = instance_id
@@ -442,6 +445,8 @@ class Flusher:
         with self._turn_of(job):
             index = encode_index_file(packs, tenant=tenant, writer=self._instance_id)
         put(key, index)
+        if self.ledger.is_local:  # in a bucket, `FlushAudit` watches new packs instead
+            self.ledger.keep(tenant, {pack.key: pack.span for pack in packs})
         record = FlushRecord(
             ulid=ulid,
             tenant=tenant,
@@ -449,6 +454,7 @@ class Flusher:
             packs=tuple(pack.key for pack in packs),
             flushed_ns=clock.now_ns(),
             duplicates=duplicates,
+            tenants_counts=tuple(len(local.file.tenants) for local in job.files),
         )
         chunks_count = sum(len(pack.chunks) for pack in packs)
         return FlushOutcome(record, key, index, chunks_count, damage)

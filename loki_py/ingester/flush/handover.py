@@ -118,4 +118,5 @@ def record_of(tenant: str, files: Sequence[LocalFile], now_ns: int) -> FlushReco
         packs=(),
         flushed_ns=now_ns,
         duplicates=DUPLICATES_UNCOUNTED,
+        tenants_counts=tuple(len(local.file.tenants) for local in files),
     )

@@ -18,7 +18,7 @@ from loki_py.base.time_units import DAY_NS, MINUTE_NS
 from loki_py.config.schema import IngesterConfig
 from loki_py.errors import Unavailable
 from loki_py.ingester.blocks.flush_records import FlushRecord
-from loki_py.ingester.blocks.store import BlockStore, LocalFile
+from loki_py.ingester.blocks.store import BlockStore, LocalFile, TenantPart
 from loki_py.ingester.flush.audit import FlushAudit
 from loki_py.ingester.head.generation import IngesterState
 
@@ -98,6 +98,17 @@ class HotTier:
         """Return whether every querier can see the flush with this ULID."""
         now_ns = self._clock.monotonic_ns()
         return now_ns - self._seen_ns.setdefault(flush, now_ns) >= self._index_lag_ns
+
+    def readable_parts(self, tenant: str) -> list[tuple[LocalFile, TenantPart]]:
+        """Return a tenant's parts, without damaged flushes whose packs can be read."""
+        parts = list(self._blocks.parts_of(tenant))
+        damaged = {part.flushed for local, part in parts if local.is_damaged} - {""}
+        spared = set(filter(self.is_visible, damaged - self._audit.lost.keys()))
+        return (
+            [each for each in parts if each[1].flushed not in spared]
+            if spared
+            else parts
+        )
 
     async def trim(self, bytes_max: int | None = None) -> None:
         """Drop flushes that are replaced, evicted, damaged or too old.

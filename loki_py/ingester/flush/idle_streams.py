@@ -56,5 +56,7 @@ class IdleStreams:
             eviction.cutter.seal()
             await eviction.cutter.drained()
             await eviction.flushes.flush(tenant, FlushReason.FULL)
-        await eviction.drop_replaced(tenant, blocks.packs_covered(tenant))
+        await eviction.drop_replaced(
+            tenant, blocks.packs_covered(part for _, part in blocks.parts_of(tenant))
+        )
         eviction.flushes.forget_idle_streams()

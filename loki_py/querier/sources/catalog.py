@@ -1,7 +1,7 @@
 """List what ingesters and object storage hold: fragments, series and labels."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import chain
 from typing import TypeVar
@@ -14,9 +14,12 @@ from loki_py.cluster.protocols import (
     warnings_of,
 )
 from loki_py.deletion.active import ActiveTombstones
-from loki_py.errors import DataUnreadable, PackGone
+from loki_py.deletion.store import RequestsLost
+from loki_py.errors import CopyDamaged, DataUnreadable, EntriesMissing, PackGone
 from loki_py.model.label_policy import UNRESTRICTED, LabelPolicy, restricted
+from loki_py.model.losses import losses_of_packs, warnings_about
 from loki_py.model.matchers import Conditions
+from loki_py.model.partial_responses import WARNING_PREFIX
 from loki_py.model.stream_list import StreamList
 from loki_py.model.tombstones import FOR_EVER, NO_TOMBSTONES, Tombstones
 from loki_py.querier.plan.tasks import TenantFragments
@@ -47,8 +50,7 @@ class Selected:
         streams_matched: the largest number of matching streams in any one source.
         line_bytes: line bytes of the chunks in object storage.
         missing: descriptions of data that could not be read.
-        gone: descriptions of data that is permanently lost. Responses report it as a
-            warning, because otherwise every query would fail forever.
+        warnings: for the response, such as why it is partial.
         ingesters_count: how many ingesters responded.
         skipped: chunks that the sources hold but that are in no fragment.
         version: of the entries, if the scan asks for changes and they can be known.
@@ -59,7 +61,7 @@ class Selected:
     streams_matched: int
     line_bytes: int
     missing: tuple[str, ...] = ()
-    gone: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()
     ingesters_count: int = 0
     skipped: Skipped = NOTHING_SKIPPED
     version: Version | None = None
@@ -76,7 +78,10 @@ class Sources:
 
     Attributes:
         ingesters: one ingester, or one source that represents a whole ring.
-        on_lost: called with an instance that was lost while it was read.
+        on_lost: called with an instance that was lost while it was read; with "" if a
+            block file of our own ingester is damaged.
+        on_vanished: called with a tenant whose read has met a vanished object.
+        allows_partial: whether a read that may lack entries warns, instead of failing.
         tombstones: the active tombstones; None if nothing is ever deleted or expired.
         policy: hides streams from every method, and so from all that reads entries,
             series or labels.
@@ -94,15 +99,17 @@ class Sources:
         lambda _, function: asyncio.to_thread(function)
     )
     oldest_ns_of: Callable[[str], int | None] = lambda _: None
+    on_vanished: Callable[[str], None] = lambda _: None
+    allows_partial: bool = False
     _series_slots: asyncio.Semaphore = field(
         default_factory=lambda: asyncio.Semaphore(SERIES_READ_MAX)
     )
 
-    async def retrying(self, read: Callable[[], Awaitable[T]]) -> T:
-        """Return the result of `read`; retry if an instance or a pack was lost.
+    async def retrying(self, tenant: str, read: Callable[[], Awaitable[T]]) -> T:
+        """Return the result of `read`; retry if one copy of some entries was lost.
 
-        A retry reads other replicas instead of a lost instance, and the merged pack
-        instead of a deleted pack.
+        A retry reads other replicas instead of a lost instance, the merged pack instead
+        of a deleted pack, and any other copy instead of a damaged block file.
 
         Raises: Unavailable after too many losses, and any error of `read`.
         """
@@ -111,16 +118,35 @@ class Sources:
                 return await read()
             except PackGone:
                 self.store.index.refresh_listing()
+            except CopyDamaged:
+                if self.on_lost is not None:
+                    self.on_lost("")
             except InstanceLost as lost:
                 if self.on_lost is None:
                     raise
                 self.on_lost(lost.instance_id)
-        return await read()
+        try:
+            return await read()
+        except PackGone:
+            self.on_vanished(tenant)
+            raise
+
+    def _admitted(self, warnings: Iterable[str]) -> tuple[str, ...]:
+        """Return the warnings of a read that may go on. Raises: EntriesMissing."""
+        found = tuple(warnings)
+        losses = [
+            w.removeprefix(WARNING_PREFIX)
+            for w in found
+            if w.startswith(WARNING_PREFIX)
+        ]
+        if losses and not self.allows_partial:
+            raise EntriesMissing(". Also, ".join(losses))
+        return found
 
     async def select(self, tenant: str, scan: Scan) -> Selected:
         """Return the fragments that match the scan; no entry is read.
 
-        Raises: Unavailable.
+        Raises: EntriesMissing, Unavailable.
         """
         live, scan = await self._live(tenant, scan)
         if live.live_from_ns is not None and scan.start_ns >= scan.end_ns:
@@ -131,9 +157,12 @@ class Sources:
         stored = await self.store.select(tenant, scan, skip=covered)
         recent = [fragment for each in selections for fragment in each.fragments]
         streams = max((len(fragment.streams) for fragment in recent), default=0)
-        gone = tuple(warning for each in selections for warning in each.missing)
+        warnings = tuple(warning for each in selections for warning in each.missing)
+        if stored.lost:
+            self.on_vanished(tenant)
+            warnings += warnings_about(losses_of_packs(stored.lost))
         changes, version = joined_changes([each.changes for each in selections]), None
-        if scan.since and changes.from_ns != UNKNOWN_NS and not gone:
+        if scan.since and changes.from_ns != UNKNOWN_NS and not warnings:
             assert stored.spans is not None
             version = Version(
                 scan.since, changes, stored.spans, live.tombstones.requests
@@ -145,7 +174,7 @@ class Sources:
             max(streams, stored.streams_matched),
             stored.line_bytes,
             stored.missing,
-            gone,
+            self._admitted(warnings),
             sum(each.ingesters_count for each in selections),
             Skipped.total_of([stored.skipped, *(s.skipped for s in selections)]),
             version,
@@ -209,9 +238,14 @@ class Sources:
         if self.tombstones is None:
             return NO_TOMBSTONES, start_ns
         if not self.tombstones.is_prepared(tenant):
-            await asyncio.gather(
-                self.tombstones.prepare(tenant), self.store.index.get(tenant, start_ns)
-            )
+            try:
+                await asyncio.gather(
+                    self.tombstones.prepare(tenant),
+                    self.store.index.get(tenant, start_ns),
+                )
+            except RequestsLost:
+                self.on_vanished(tenant)
+                raise
         tombstones = self.tombstones.of(tenant)
         start_ns = max(start_ns, min(tombstones.retained_from_ns, end_ns - 1))
         return tombstones.within(start_ns=start_ns, end_ns=end_ns), start_ns
@@ -224,7 +258,7 @@ class Sources:
         Raises: Unavailable.
         """
         tombstones, start_ns = await self._tombstones_in(tenant, start_ns, end_ns)
-        if tombstones:
+        if tombstones or await self._has_lost_packs(tenant, start_ns, end_ns):
             return await self._live_series(tenant, matchers, start_ns, end_ns)
         matchers = restricted(matchers, tenant, self.policy)
         calls = [
@@ -236,9 +270,8 @@ class Sources:
             tenant, matchers, start_ns=start_ns, end_ns=end_ns
         )
         lists = [stored, *(each.value for each in found)]
-        return WithWarnings(
-            await asyncio.to_thread(distinct_streams, lists), warnings_of(found)
-        )
+        warnings = self._admitted(warnings_of(found))
+        return WithWarnings(await asyncio.to_thread(distinct_streams, lists), warnings)
 
     async def labels(
         self,
@@ -256,7 +289,7 @@ class Sources:
         Raises: Unavailable.
         """
         tombstones, start_ns = await self._tombstones_in(tenant, start_ns, end_ns)
-        if tombstones:
+        if tombstones or await self._has_lost_packs(tenant, start_ns, end_ns):
             live = await self._live_series(tenant, matchers, start_ns, end_ns)
             listed = await asyncio.to_thread(live.value.listed, name)
             return WithWarnings(listed, live.warnings)
@@ -267,9 +300,13 @@ class Sources:
         ]
         found = await all_of(calls)
         stored = await self.store.labels(tenant, matchers, name=name, **times)
-        return WithWarnings(
-            [*chain(stored, *(e.value for e in found))], warnings_of(found)
-        )
+        warnings = self._admitted(warnings_of(found))
+        return WithWarnings([*chain(stored, *(e.value for e in found))], warnings)
+
+    async def _has_lost_packs(self, tenant: str, start_ns: int, end_ns: int) -> bool:
+        """If so, only `select` can tell whether an ingester still has their entries."""
+        index = await self.store.index.get(tenant, start_ns)
+        return bool(index.lost_in(start_ns, end_ns))
 
     async def _live_series(
         self, tenant: str, matchers: Conditions, start_ns: int, end_ns: int
@@ -281,4 +318,4 @@ class Sources:
             raise DataUnreadable("; ".join(found.missing))
         async with self._series_slots:
             live = await self.coordinate(tenant, lambda: live_streams(found.tenants[0]))
-        return WithWarnings(live, found.gone)
+        return WithWarnings(live, found.warnings)

@@ -185,7 +185,7 @@ class FederatedSources(Sources):
             sum(each.streams_matched for each in found),
             sum(each.line_bytes for each in found),
             tuple(warning for each in found for warning in each.missing),
-            tuple(warning for each in found for warning in each.gone),
+            tuple(warning for each in found for warning in each.warnings),
             max((each.ingesters_count for each in found), default=0),
             Skipped.total_of(each.skipped for each in found),
         )

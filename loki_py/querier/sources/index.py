@@ -3,6 +3,9 @@
 Index files are listed again after `refresh_ns`; files that this process flushes are
 added at once. A file is stored under the day of its newest entry, so a read skips the
 files of days before its time range. A file is live unless a listed file replaces it.
+
+The same listing has the markers of vanished packs. In a directory, the ledger also
+shows at once that an index file has vanished; its packs are then read instead.
 """
 
 import asyncio
@@ -38,11 +41,13 @@ from loki_py.index.files import (
     decode_index_links,
     encode_index_file,
 )
-from loki_py.model.object_keys import day_prefix
+from loki_py.model.losses import Span, marked_in
+from loki_py.model.object_keys import day_prefix, parts_of_key, prefix_of
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.confirmed import LISTINGS_MAX, listed_but_missing
 from loki_py.storage.fetch import REQUESTS_MAX
-from loki_py.storage.inventory import keys_of, problem_of, unindexed_entries
+from loki_py.storage.inventory import problem_of, read_entry, unindexed_entries
+from loki_py.storage.ledger import Ledger
 
 T = TypeVar("T")
 
@@ -97,6 +102,9 @@ class TenantIndex:
         changes: how often a compactor has reported a change.
         size_bytes: approximate memory of the table.
         missing: descriptions of data that cannot be read.
+        lost: the vanished packs, by key.
+        unindexed: the expected packs that no index file lists and no marker names. The
+            table has those that exist, under their own keys.
     """
 
     table: ChunkTable = field(default_factory=ChunkTable)
@@ -105,6 +113,8 @@ class TenantIndex:
     changes: int = 0
     size_bytes: int = 0
     missing: tuple[str, ...] = ()
+    lost: Mapping[str, Span] = field(default_factory=dict)
+    unindexed: Collection[str] = ()
     refreshing: asyncio.Lock = field(default_factory=asyncio.Lock)
     writing: threading.Lock = field(default_factory=threading.Lock)
     _waiting: dict[str, IndexFile] = field(default_factory=dict)
@@ -154,6 +164,16 @@ class TenantIndex:
         whole = (links for links in known if listed >= set(links.siblings))
         return {old for links in whole for old in links.replaces}
 
+    def named_by(self, keys: Iterable[str]) -> set[str]:
+        """Return the packs that these files list, or that their merges replace."""
+        known = filter(None, map(self.files.get, keys))
+        return {key for each in known for key in (*each.packs, *each.replaced_packs)}
+
+    def lost_in(self, start_ns: int, end_ns: int) -> dict[str, Span]:
+        return {
+            k: span for k, span in self.lost.items() if span.overlaps(start_ns, end_ns)
+        }
+
     def drop(self, *, gone: Collection[str], replaced: Collection[str]) -> None:
         """Stop using files that were deleted or replaced."""
         with self.writing:
@@ -197,7 +217,9 @@ class StoreIndex:
         *,
         refresh_ns: int = INDEX_REFRESH_NS,
         ahead_ns: Callable[[str], int] = lambda _: 0,
+        ledger: Ledger | None = None,
     ) -> None:
+        self._ledger = ledger or Ledger(store, clock)
         self._store = store
         self._clock = clock
         self._pool = pool
@@ -262,7 +284,7 @@ class StoreIndex:
 
     def _first_day(self, tenant: str, index: TenantIndex, start_ns: int) -> int:
         """Return the first day whose index files a read from `start_ns` needs."""
-        if index.missing:
+        if index.missing or index.unindexed:
             return 0  # All files are needed to determine which data is missing.
         written_ns = start_ns - AHEAD_NS - self._ahead_ns(tenant)
         return max(written_ns, 0) // DAY_NS
@@ -281,9 +303,7 @@ class StoreIndex:
         known = {key for key in index.files.copy() if key >= first_key}
         lacked: set[str] = set()
         for _ in range(LISTINGS_MAX):
-            all_keys = await self._call(
-                lambda: set(keys_of(self._store, tenant, "index"))
-            )
+            expected, all_keys, lost = await self._call(partial(self._list, tenant))
             listed = {key for key in all_keys if key >= first_key}
             known |= listed
             replaced = index.replaced_by(listed, all_keys)
@@ -304,18 +324,53 @@ class StoreIndex:
         replaced = index.replaced_by(listed, all_keys)
         if needed := absent - replaced:
             raise listed_but_missing(min(needed))
-        index.drop(gone=known - listed, replaced=replaced)
         unreadable = {
             key: error
             for key, error in errors.items()
             if isinstance(error, CorruptData) and key not in replaced
         }
-        if unreadable and first_day:
-            # The packs of unreadable files can be identified only after reading all
-            # other index files.
+        unindexed = {
+            key: expected[key]
+            for key in expected.keys() - lost.keys() - index.named_by(listed)
+            if not first_day or expected[key].end_ns > first_day * DAY_NS
+        }
+        if first_day and (unreadable or unindexed):
+            # Which packs lack an index file is known only after reading all of those.
             await self._refresh(tenant, index, 0)
-        else:
-            index.missing = await self._repair(tenant, index, unreadable)
+            return
+        gone, problems = await self._call(
+            partial(self._read_packs, tenant, index, unindexed)
+        )
+        index.lost = lost | {key: unindexed[key] for key in gone}
+        index.unindexed = unindexed.keys()
+        index.drop(gone=known - listed - unindexed.keys(), replaced=replaced)
+        index.missing = (*problems, *await self._repair(tenant, index, unreadable))
+
+    def _list(self, tenant: str) -> tuple[dict[str, Span], set[str], dict[str, Span]]:
+        """Return the expected packs, the index files and the lost packs. Blocking."""
+        # A pack enters the ledger after its index file, so the ledger is read first.
+        expected = self._ledger.expected_locally(tenant, "packs")
+        keys = set(self._store.list(prefix_of(tenant, "index")))
+        files = set(filter(parts_of_key, keys))
+        return expected, files, dict(marked_in(keys - files).values())
+
+    def _read_packs(
+        self, tenant: str, index: TenantIndex, keys: Collection[str]
+    ) -> tuple[set[str], list[str]]:
+        """Add packs to the table; return those that have vanished, and problems."""
+        absent, problems = [], []
+        for key in sorted(set(keys) - index.table.keys):
+            try:
+                entries = [read_entry(self._store, tenant, key)]
+            except ObjectNotFound:
+                absent.append(key)
+            except CorruptData as error:
+                problems.append(problem_of(key, error))
+            else:
+                log.warning("a pack has lost its index file, and was read", key=key)
+                data = encode_index_file(entries, tenant=tenant, writer=REPAIR_WRITER)
+                index.add(key, data)
+        return self._ledger.vanished(tenant, absent), problems
 
     async def _load(
         self,

@@ -4,9 +4,9 @@ Owns the request threads; `close` waits for running requests.
 """
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Executor
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 
 from loki_py.base.runtime.clock import Clock
@@ -16,6 +16,7 @@ from loki_py.chunks.pack.reader import Pack
 from loki_py.errors import DataUnreadable
 from loki_py.index.chunk_table import ChunkSelection
 from loki_py.index.files import PackRef
+from loki_py.model.losses import Span
 from loki_py.model.matchers import Conditions
 from loki_py.model.stream_list import StreamList
 from loki_py.querier.plan.pack_fragments import PackFragment, PackScan
@@ -29,6 +30,7 @@ from loki_py.scan.spec import NOTHING_SKIPPED, ReadStats, Scan, Skipped
 from loki_py.scan.versions import PackSpans, spans_from
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.fetch import REQUESTS_MAX
+from loki_py.storage.ledger import Ledger
 from loki_py.storage.packs import open_pack
 
 INLINE_CHUNKS_MAX = 10_000
@@ -45,6 +47,7 @@ class StoreSelection:
         missing: descriptions of data that could not be read.
         skipped: the numbers of chunks that were left out, by reason.
         spans: if the scan asks for changes, those of all packs in that range or later.
+        lost: the vanished packs in the range that were not to be skipped.
     """
 
     fragments: Sequence[PackFragment]
@@ -54,13 +57,14 @@ class StoreSelection:
     missing: tuple[str, ...] = ()
     skipped: Skipped = NOTHING_SKIPPED
     spans: PackSpans | None = None
+    lost: Mapping[str, Span] = field(default_factory=dict)
 
 
 class StoreReader(CachingReader):
     """Reads flushed data.
 
     Args:
-        refresh_ns, ahead_ns: see `StoreIndex`.
+        refresh_ns, ahead_ns, ledger: see `StoreIndex`.
     """
 
     def __init__(
@@ -71,6 +75,7 @@ class StoreReader(CachingReader):
         refresh_ns: int = INDEX_REFRESH_NS,
         ahead_ns: Callable[[str], int] = lambda _: 0,
         caches: PackCaches | None = None,
+        ledger: Ledger | None = None,
     ) -> None:
         super().__init__(caches or PackCaches())
         self._store = store
@@ -79,7 +84,12 @@ class StoreReader(CachingReader):
             REQUESTS_MAX * TENANTS_AT_ONCE, each_max=REQUESTS_MAX, name="request"
         )
         self.index = StoreIndex(
-            store, clock, self._index_pool, refresh_ns=refresh_ns, ahead_ns=ahead_ns
+            store,
+            clock,
+            self._index_pool,
+            refresh_ns=refresh_ns,
+            ahead_ns=ahead_ns,
+            ledger=ledger,
         )
 
     async def select(
@@ -92,11 +102,13 @@ class StoreReader(CachingReader):
 
         Raises: Unavailable if the index cannot be listed.
         """
-        index = await self.index.get(tenant, (scan.since or scan).start_ns)
+        first_ns = (scan.since or scan).start_ns
+        index = await self.index.get(tenant, first_ns)
 
         def select() -> StoreSelection:
             times = {"start_ns": scan.start_ns, "end_ns": scan.end_ns}
             found = index.table.select(scan.matchers, skip=skip, **times)
+            lost = index.lost_in(first_ns, scan.end_ns)
             return StoreSelection(
                 PackFragment.all_of(PackScan(self, found, scan.start_ns, scan.end_ns)),
                 len(found),
@@ -107,6 +119,7 @@ class StoreReader(CachingReader):
                 spans_from(found.all_spans, scan.since.start_ns)
                 if scan.since
                 else None,
+                {key: span for key, span in lost.items() if key not in skip},
             )
 
         is_small = len(index.table) <= INLINE_CHUNKS_MAX

@@ -211,13 +211,13 @@ class S3Store:
     def get(self, key: str) -> bytes:
         """Return the object; its checksum is checked if the server stored it."""
         check_key(key)
-        with _errors_of("S3.GetObject", key):
+        with self._reading("S3.GetObject", key):
             return self._get(key)[0]
 
     def open_input(self, key: str, tail_bytes: int = 0) -> RangeInput:
         """Open the object for range reads, and prefetch its tail."""
         check_key(key)
-        with _errors_of("S3.GetObject", key):
+        with self._reading("S3.GetObject", key):
             size, tail = self._tail(key, max(tail_bytes, TAIL_BYTES))
         held = size - len(tail), tail
         fetch = partial(self._quick_range, key, SignedUrl(partial(self._url_of, key)))
@@ -254,11 +254,27 @@ class S3Store:
 
     def size(self, key: str) -> int:
         check_key(key)
-        with _errors_of("S3.HeadObject", key):
+        with self._reading("S3.HeadObject", key):
             head = head_of(self._client, self._location(key))
             if "ContentLength" not in head:  # some gateways drop it
                 return _size_of(*self._get(key, Range="bytes=0-0"))
             return int(head["ContentLength"])
+
+    @contextmanager
+    def _reading(self, operation: str, key: str) -> Iterator[None]:
+        """Like `_errors_of`; a denied key is missing if a listing confirms that.
+
+        Servers deny a missing key to those who may list only a part of the bucket.
+        """
+        try:
+            with _errors_of(operation, key):
+                yield
+        except StoreRefused as refused:
+            if code_of(refused.__cause__) == "AccessDenied":
+                with suppress(StoreRefused):
+                    if key not in self.list(key):
+                        raise ObjectNotFound(f"no object {key}") from refused
+            raise
 
     def _location(self, key: str) -> Mapping[str, str]:
         return {"Bucket": self._config.bucket, "Key": self._prefix + key}
@@ -312,7 +328,7 @@ class S3Store:
 
     def _range(self, key: str, offset: int, length: int) -> bytes:
         end = offset + length
-        with _errors_of("S3.GetObject", key):
+        with self._reading("S3.GetObject", key):
             data, response = self._get(key, Range=f"bytes={offset}-{end - 1}")
             sent = response.get("ContentRange")
             if sent and not sent.startswith(f"bytes {offset}-"):

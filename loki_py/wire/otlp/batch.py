@@ -2,6 +2,7 @@
 
 If a metadata name occurs several times, the first of these wins: the instrumentation
 scope, the resource, the record's own field, the record's last attribute of that name.
+Another value is kept under a longer name; see `add_column`.
 """
 
 from collections import Counter
@@ -22,6 +23,7 @@ from loki_py.model.batch import (
     Rows,
     StreamIndex,
     Timestamps,
+    add_column,
     within_columns_max,
 )
 from loki_py.model.joined_batch import JoinedBatch, check_distinct_names
@@ -171,11 +173,16 @@ def pushes_of(
 ) -> JoinedBatch:
     """Return the entries; a record without a timestamp gets its request's `now_ns`.
 
+    Its position in the request is added to that, so equal records stay apart.
+
     Raises: NotJoinable; the errors of `expansion`.
     """
     timestamp_ns = np.where(records.time_ns, records.time_ns, records.observed_ns)
     if not timestamp_ns.all():
-        received_ns = np.repeat(now_ns, np.diff(records.row_edges))
+        edges = np.array(records.row_edges)
+        received_ns = np.repeat(now_ns - edges[:-1], np.diff(edges)) + np.arange(
+            edges[-1]
+        )
         timestamp_ns = np.where(timestamp_ns, timestamp_ns, received_ns)
     labels, attributes, rest = _by_rules(
         records.attributes, rules, len(timestamp_ns), expansion
@@ -206,9 +213,7 @@ def pushes_of(
         *_shared_columns(records.resources, resource),
         *_shared_columns(scopes, scope),
     ):
-        columns[name] = (
-            pc.coalesce(values, columns[name]) if name in columns else values
-        )
+        add_column(columns, name, values, wins=True)
     streams, stream, stream_edges = _streams(records, resource, labels, expansion)
     batch = EntryBatch(streams, stream, timestamp_ns, records.body, columns, rest)
     return JoinedBatch(within_columns_max(batch), records.row_edges, stream_edges)

@@ -29,10 +29,10 @@ _RECORD = re.compile(rb'(?:\xef\xbb\xbf)?\s*(?:\[\s*)?\{\s*"')
 _FILE_NAME = re.compile(rb"@?[\w./-]+\.(?:json|jsonl|gz|pb)")
 _MULTIPART = re.compile(rb"--.*\r\nContent-Disposition:", re.IGNORECASE)
 _ENTRIES = re.compile(
-    rb"""(?=
-        "(?i:values|entries)" \s*:\s* \[\s* [\[{]
-      | "\w{1,40}" \s*:\s* \[\s* (?: \[\s*(?:"\d|\d+\s*,\s*") | \{\s*"(?:ts|line)" )
-    ) "(?!streams")(\w+)""",
+    rb""" "(?=
+        (?i:values|entries)" \s*:\s* \[\s* [\[{]
+      | \w{1,40}" \s*:\s* \[\s* (?: \[\s*(?:"\d|\d+\s*,\s*") | \{\s*"(?:ts|line)" )
+    ) (?!streams")(\w+)""",
     re.VERBOSE,
 )
 """A key whose name or first item shows that its array holds entries."""
@@ -150,21 +150,29 @@ def advice_on_path(path: str) -> str:
     return ROUTES if path.rstrip("/").endswith(("/push", "/otlp", "/logs")) else ""
 
 
-def check_no_entries(body: bytes, *, is_legacy: bool) -> None:
-    """Raise ValidationFailed if a body that gave no entries has some in a wrong place.
+def check_all_decoded(body: bytes, arrays_count: int, *, is_legacy: bool) -> None:
+    """Raise ValidationFailed if a body has more arrays of entries than were decoded.
 
-    Loki acknowledges such a push, and stores nothing.
+    Loki acknowledges such a push, and does not store those entries.
     """
-    if found := _ENTRIES.search(body):
-        rule = f"a push has the form {_FORM}"
-        if is_legacy:
-            rule = f"this route takes the key entries; send values to {PUSH_PATH}"
-        elif found[1] == b"entries":
-            rule += f", and the old form with entries belongs to {LEGACY_PATH}"
+    keys, own = [*_ENTRIES.finditer(body)], b"entries" if is_legacy else b"values"
+    if len(keys) <= arrays_count:
+        return
+    what = "some entries would be lost" if arrays_count else "no stream has entries"
+    rule = f"a push has the form {_FORM}"
+    if (found := next((each for each in keys if each[1] != own), None)) is None:
         raise ValidationFailed(
-            f"no stream has entries; the key {found[1].decode()} at byte "
-            f"{found.start()} is unknown there: {rule}"
+            f"{what}; the key {own.decode()} at byte {keys[-1].start()}, or an earlier "
+            f"one, is misplaced or repeated: {rule}"
         )
+    if is_legacy:
+        rule = f"this route takes the key entries; send values to {PUSH_PATH}"
+    elif found[1] == b"entries":
+        rule += f", and the old form with entries belongs to {LEGACY_PATH}"
+    raise ValidationFailed(
+        f"{what}; the key {found[1].decode()} at byte {found.start()} is unknown "
+        f"there: {rule}"
+    )
 
 
 def advice_on_syntax(message: str, body: bytes) -> str:

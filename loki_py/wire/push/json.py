@@ -40,7 +40,7 @@ from loki_py.wire.push.advice import (
     TIMESTAMP,
     advice_on_syntax,
     advice_on_type,
-    check_no_entries,
+    check_all_decoded,
     with_advice,
 )
 from loki_py.wire.push.columns import columns_of
@@ -96,7 +96,7 @@ class _LegacyEntry(msgspec.Struct, gc=False):
 
 class _LegacyStream(msgspec.Struct, gc=False):
     labels: str = ""
-    entries: list[_LegacyEntry] | msgspec.UnsetType = msgspec.UNSET
+    entries: list[_LegacyEntry] = []
 
 
 class _Body(msgspec.Struct):
@@ -170,8 +170,7 @@ class JsonDecoder:
         streams = list(filter(None, given))
         values = [list(filter(None, stream.values or ())) for stream in streams]
         entries = list(chain.from_iterable(values))
-        if not entries and any(stream.values is None for stream in streams):
-            check_no_entries(body, is_legacy=False)
+        check_all_decoded(body, sum(map(bool, values)), is_legacy=False)
         return EntryBatch(
             self._labels_of(given, reserve),
             _stream_column(values),
@@ -235,10 +234,9 @@ class JsonDecoder:
         reserve(_parsed_bytes(body))
         body = _LEGACY_KEYS.sub(lambda found: found[0].lower(), body)
         streams = self._legacy.decode(body).streams
-        values = [stream.entries or [] for stream in streams]
+        values = [stream.entries for stream in streams]
         entries = list(chain.from_iterable(values))
-        if not entries and any(stream.entries is msgspec.UNSET for stream in streams):
-            check_no_entries(body, is_legacy=True)
+        check_all_decoded(body, sum(map(bool, values)), is_legacy=True)
         return EntryBatch(
             self._cache.get_all(
                 [stream.labels.encode() for stream in streams],

@@ -158,7 +158,9 @@ async def test_what_only_the_first_selection_misses_is_reported(stores, monkeypa
     queries = stores.queriers[0]
     times = {"start_ns": START, "end_ns": END, "step_ns": S}
     select = partial(PatternQuerier(queries, lambda _: None).select, "t", (), **times)
-    first = [Selected((), 0, 0, 0, **{how: ("a disk",)}) for how in ("gone", "missing")]
+    first = [
+        Selected((), 0, 0, 0, **{how: ("a disk",)}) for how in ("warnings", "missing")
+    ]
     monkeypatch.setattr(queries, "select", AsyncMock(side_effect=first))
 
     assert (await select()).missing == ("a disk",)

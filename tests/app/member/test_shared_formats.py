@@ -23,7 +23,7 @@ READ_BY_0_5_0 = {
     "rules": 1,
     "store-marks": 1,
 }
-NEGOTIATED = {"calls", "member-proofs", "tenancy"}
+NEGOTIATED = {"calls", "ledgers", "member-proofs", "tenancy"}
 """Formats whose writers check `InstanceDesc.reads` before they choose a version."""
 
 

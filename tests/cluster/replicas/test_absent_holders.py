@@ -13,7 +13,7 @@ from loki_py.base.runtime.clock import SystemClock
 from loki_py.cluster.replicas import collection
 from loki_py.cluster.replicas.source import ReplicatedSource
 from loki_py.cluster.status.tenants import TenantsStatus
-from loki_py.errors import IngestersAbsent, QuorumNotReached, Unavailable
+from loki_py.errors import EntriesMissing, QuorumNotReached, Unavailable
 from loki_py.holders import affected
 from loki_py.holders.desc import Repair, RepairMarker
 from loki_py.holders.read_quorum import ReadSet
@@ -74,7 +74,7 @@ class Ring:
             return_exceptions=True,
         )
         errors = [each for each in outcomes if isinstance(each, Exception)]
-        assert [*map(type, errors)] in ([], [IngestersAbsent] * 3)
+        assert [*map(type, errors)] in ([], [EntriesMissing] * 3)
         return not errors
 
 
@@ -106,11 +106,11 @@ async def test_only_a_quorum_of_claims_that_reach_the_range_fails_it(
 async def test_error_says_from_when_the_tenant_is_affected_or_why_not(ring):
     ring.missing, scan = "ab", Scan((), 0, 10**12)
     ring.claims.by_name |= {"a": {"t": 10**9, "u": 0}, "b": {"t": 5 * 10**9, "u": 0}}
-    with pytest.raises(IngestersAbsent, match=r"tenant from 1970-01-01T00:00:05Z on$"):
+    with pytest.raises(EntriesMissing, match=r"tenant from 1970-01-01T00:00:05Z on$"):
         await ring.source.select("t", scan)
 
     ring.claims.by_name = {}
-    with pytest.raises(IngestersAbsent, match="etcd or the bucket cannot be read"):
+    with pytest.raises(EntriesMissing, match="etcd or the bucket cannot be read"):
         await ring.source.select("t", scan)
 
 

@@ -11,7 +11,7 @@ from fakes.scans import batches_of
 from loki_py.base.runtime.clock import SystemClock
 from loki_py.cluster.protocols import Selection
 from loki_py.cluster.replicas.source import ReplicatedSource
-from loki_py.errors import QuorumNotReached, Unavailable, ValidationFailed
+from loki_py.errors import EntriesMissing, Unavailable, ValidationFailed
 from loki_py.holders.read_quorum import ReadSet
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.scan.fragments import BatchFragment
@@ -84,7 +84,7 @@ async def test_two_lost_instances_are_named_in_the_error(lost):
     for number in lost:
         cluster.ingesters[number].error = DOWN
 
-    with pytest.raises(QuorumNotReached, match=r"ingester-\d \(down\)") as raised:
+    with pytest.raises(EntriesMissing, match=r"ingester-\d \(down\)") as raised:
         await cluster.source.select("t", SCAN)
     assert all(f"ingester-{number}" in str(raised.value) for number in lost)
 
@@ -93,7 +93,7 @@ async def test_missing_and_failing_instances_both_count_as_lost():
     cluster = Cluster(missing=1)
     cluster.ingesters[0].error = DOWN
 
-    with pytest.raises(QuorumNotReached, match=r"ingester-2 \(unreachable\)"):
+    with pytest.raises(EntriesMissing, match=r"ingester-2 \(unreachable\)"):
         await cluster.source.series("t", (), start_ns=0, end_ns=1)
 
 
@@ -129,7 +129,7 @@ async def test_validation_error_is_raised_to_the_caller():
 
 
 async def test_empty_ring_is_an_error():
-    with pytest.raises(QuorumNotReached, match="empty ring"):
+    with pytest.raises(EntriesMissing, match="empty ring"):
         await Cluster(0).source.select("t", SCAN)
 
 
@@ -143,14 +143,19 @@ async def test_selection_lists_the_packs_covered_by_each_answering_ingester():
     assert all(key.startswith("pack-") for key in found.packs_covered)
 
 
-async def test_missing_data_warning_names_the_ingester():
-    """Other replicas may have the data, but that cannot be verified."""
-    cluster = Cluster(1)
+async def test_ingester_with_a_loss_counts_as_one_that_has_failed():
+    cluster = Cluster(3)
     cluster.ingesters[0].missing = ("block 7 is set aside",)
+    for _ in range(3):  # each is the spare once
+        assert (await cluster.source.select("t", SCAN)).missing == ()
 
-    found = await cluster.source.select("t", SCAN)
+    cluster.ingesters[1].missing = ("block 8 is set aside",)
 
-    assert found.missing == ("ingester ingester-0: block 7 is set aside",)
+    with pytest.raises(EntriesMissing, match=r"ingester-0 \(block 7 is set aside\)"):
+        await cluster.source.select("t", SCAN)
+    partial = await cluster.source.allowing_partial().select("t", SCAN)
+    assert partial.missing[0].startswith("partial response: ")
+    assert partial.ingesters_count == 3
 
 
 async def test_chunks_skipped_by_all_replicas_are_counted_once():

@@ -59,7 +59,7 @@ class World:
         self.clock.advance(60 * NS_PER_S)
         own = self.processes["a"]
         shared = self.members, self.cluster_status, self.ask
-        self.service = StatusService(own, own.calls, self.members()[0], *shared)
+        self.service = StatusService(own, own.calls, self.members()[0], None, *shared)
 
     def members(self):
         rings = ring_of(*self.ingesters.values()), ring_of(*self.others)

@@ -62,12 +62,12 @@ class Store:
         assert response.status_code == status, response.text
         return response.json() if response.content else response
 
-    async def push(self, app, **lines):
+    async def push(self, app, path="push", status=204, **lines):
         """Push lines; each keyword maps a line to its age in hours."""
         now_ns = time.time_ns()
         values = [[str(now_ns - age * HOUR), line] for line, age in lines.items()]
         streams = [{"stream": {"app": app}, "values": values}]
-        await self.call("POST", f"{API}/push", 204, json={"streams": streams})
+        await self.call("POST", f"{API}/{path}", status, json={"streams": streams})
 
     async def delete(self, query):
         params = {"query": query, "start": "1000000000"}

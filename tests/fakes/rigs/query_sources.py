@@ -10,6 +10,7 @@ from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import selects
 from loki_py.model.stream_list import StreamList
+from loki_py.querier.sources.index import TenantIndex
 from loki_py.querier.sources.packs import StoreSelection
 from loki_py.scan.fragments import BatchFragment
 
@@ -70,6 +71,9 @@ class FakeStore:
 
     def is_prepared(self, tenant, start_ns):
         return True
+
+    async def get(self, tenant, start_ns):
+        return TenantIndex()
 
     async def select(self, tenant, scan, *, skip):
         self.skipped = skip

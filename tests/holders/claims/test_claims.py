@@ -224,12 +224,12 @@ async def test_disk_that_runs_alone_claims_everything(world, a):
 async def test_holder_with_damaged_files_gives_up_no_claim(world, a):
     await a.push("t")
     a.flush("t")
-    a.missing = ("a block file is damaged",)
+    a.has_losses = True
     await a.update(after_s=3_600)
     assert [*await world.claims_of("a")] == ["t"]
 
     again = ClaimingProcess(world, await world.register("a"))
-    again.missing = a.missing
+    again.has_losses = True
     await again.update()
 
     assert await world.claims_of("a") is None

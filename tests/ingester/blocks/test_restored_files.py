@@ -223,5 +223,5 @@ async def test_file_is_dropped_after_a_query_finds_damage(tmp_path, is_flushed):
             rig.clock.advance(60 * 10**9)
 
         assert await rows_of(ingester) == []
-        assert len(ingester.missing) == (0 if is_flushed else 1)
+        assert len(ingester.losses.known()) == (0 if is_flushed else 1)
     assert await stored_lines(rig) == ({"precious"} if is_flushed else set())

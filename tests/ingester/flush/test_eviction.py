@@ -159,7 +159,7 @@ async def test_damaged_files_are_emptied_after_an_eviction_and_the_erase_delay(
 
         assert files_with_secret(rig) == []
     async with rig.ingester() as ingester:
-        assert len(ingester._blocks.missing) == 1
+        assert len(ingester.losses.known()) == 2  # the block file and the WAL
 
 
 async def test_intact_quarantined_file_is_never_emptied(tmp_path):

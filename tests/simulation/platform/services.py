@@ -6,6 +6,7 @@ simulated network.
 
 import asyncio
 import contextlib
+import zlib
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from dataclasses import dataclass, field
@@ -212,8 +213,10 @@ class BucketClient:
         def request(position: Position) -> Page[None]:
             return self._call("list", partial(page_at, position))
 
-        for page in listings.whole_listing(request, "bucket"):
-            yield from page.objects
+        # Some buckets list their keys in the order of a hash.
+        pages = listings.whole_listing(request, "bucket")
+        keys = (key for page in pages for key in page.objects)
+        yield from sorted(keys, key=lambda key: zlib.crc32(key.encode()))
 
     def folders(self, prefix: str) -> Iterator[str]:
         yield from self._call("list", lambda: [*self.objects.folders(prefix)])

@@ -138,14 +138,15 @@ def test_resource_attributes_become_labels_and_the_rest_metadata():
 
 
 def test_record_without_time_gets_the_observed_time_or_else_now():
-    records = [{"observedTimeUnixNano": "5"}, {}, {"timeUnixNano": "6"}]
+    records = [{"observedTimeUnixNano": "5"}, {}, {"timeUnixNano": "6"}, {}]
 
     found = entries(request(records))
 
     assert [(ns, line, metadata) for _, ns, line, metadata in found] == [
         (5, "", {}),
-        (NOW_NS, "", {}),
+        (NOW_NS + 1, "", {}),
         (6, "", {}),
+        (NOW_NS + 3, "", {}),  # equal records stay apart
     ]
 
 

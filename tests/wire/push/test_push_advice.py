@@ -83,11 +83,28 @@ def test_body_of_another_form_is_named(body, advice):
     assert advice in advice_on(body)
 
 
+@pytest.mark.parametrize(
+    ("other", "advice"),
+    [
+        ('"entries": [["2", "b"]]', "the key entries at byte 84 is unknown"),
+        ('"Values": [["2", "b"]]', "the key Values at byte"),
+        ('"values": [["2", "b"]], "lines": [["3", "c"]]', "the key lines at byte"),
+        ('"values": [["2", "b"]], "values": [["3", "c"]]', "misplaced or repeated"),
+        ('"values": [["2", "b"]]}], "streams": [{"values": []', "or repeated"),
+    ],
+)
+def test_entries_that_would_be_skipped_are_refused_beside_a_good_stream(other, advice):
+    good = '{"stream": {"a": "b"}, "values": [["1", "a"]]}'
+    body = f'{{"streams": [{good}, {{"stream": {{"a": "c"}}, {other}}}]}}'
+
+    assert advice in advice_on(body.encode())
+
+
 @pytest.mark.parametrize("legacy", [False, True])
 @pytest.mark.parametrize(
     "rest",
     [
-        {"values": [], "entries": [], "extra": [["1", "x"]]},
+        {"values": [], "entries": [], "extra": ["1", "x"]},
         {"values": None, "tags": [{"name": "x"}]},
         {"pairs": [["a", "b"]], "ranges": [[1, 2]]},
     ],
