@@ -22,6 +22,7 @@ from loki_py.compaction.retention_rules import ActiveRetentionRules
 from loki_py.compaction.service import Compactor, HotCopies
 from loki_py.compaction.tenant import CompactorContext
 from loki_py.config.limits import RETENTION_LIMITS
+from loki_py.datadir.installation import stored_id
 from loki_py.deletion.store import DeleteStore
 from loki_py.errors import ConfigInvalid
 
@@ -85,6 +86,7 @@ def compactor_component(
         if deletion.requests
         else None,
     )
+    deletion.on_confirmed.append(compactor.reread_holds)
     news.listeners.append(compactor.suspect)
     base.overrides.on_change = compactor.rules_changed.set
     services: dict[str, Service] = {} if ring is None else {"compactor-ring": ring}
@@ -102,6 +104,8 @@ def _policy_of(base: Base) -> CompactionPolicy:
     share_max = base.config.storage.disk_share_max
     rules = ActiveRetentionRules(overrides, share_max, own.retention_enabled)
     installations = Installations(store, rules, base.instance_id, delay_ns=own.grace_ns)
+    if base.config.is_clustered:
+        installations.former_id = stored_id(Path(base.config.common.path_prefix))
     return CompactionPolicy(
         DeleteStore(store, base.ledger),
         overrides,

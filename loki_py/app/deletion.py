@@ -1,7 +1,7 @@
 """Construct the services that hide deleted or expired entries and accept deletes."""
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -30,11 +30,13 @@ class Deletion:
         tombstones: the active tombstones, whose entries queries skip.
         requests: accepts delete requests.
         services: needed by every component that uses `tombstones` or `requests`.
+        on_confirmed: called when an operator has confirmed holds, at any member.
     """
 
     tombstones: ActiveTombstones | None = None
     requests: Deletions | None = None
     services: Mapping[str, Service] = field(default_factory=dict)
+    on_confirmed: list[Callable[[], None]] = field(default_factory=list)
 
 
 class RecordedRetentions:
@@ -71,10 +73,14 @@ def deletion_of(base: Base, cluster: "Cluster | None") -> Deletion:
         accepted = base.main.proxy(AcceptedRetentions)
     tombstones = ActiveTombstones(stored, overrides, clock, accepted)
 
+    on_confirmed: list[Callable[[], None]] = []
+
     def changed(tenant: str | None = None) -> None:
         tombstones.changed(tenant)
         if base.workers:
             base.workers.deletions_changed(tenant)
+        for listener in on_confirmed if tenant == "" else ():
+            listener()
 
     services, notify = notifications_of(
         base, cluster, "deletion", changed=changed, all_changed=changed
@@ -82,4 +88,4 @@ def deletion_of(base: Base, cluster: "Cluster | None") -> Deletion:
     requests = Deletions(
         stored, overrides, clock, own.cancel_ns, own.delete_interval_ns_max, notify
     )
-    return Deletion(tombstones, requests, services)
+    return Deletion(tombstones, requests, services, on_confirmed)

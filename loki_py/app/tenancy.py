@@ -204,6 +204,11 @@ class StoreTenancy(TaskService):
             found = TenancyRecord(Mode.SHARED, self._proposed_name)
         if found.mode is not Mode.SEPARATE:
             _check_sources(config)
+        elif found != before and tenants == {config.no_auth_tenant}:
+            _log.warning(
+                "tenants are now separate; earlier lines are found only under one name",
+                tenant=config.no_auth_tenant,
+            )
         await self._use(found)
         if found != stored and (self.has_ingester or is_naming):
             put = partial(documents.put, PREFIX, found, now_ns=self.clock.now_ns())

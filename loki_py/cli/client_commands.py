@@ -103,7 +103,7 @@ def compact(
     confirm: Annotated[
         bool,
         option(
-            "Confirm the clock or retention, so that suspended deletion resumes.",
+            "Confirm the clock and all tenants' retention, so that deletion resumes.",
             "--confirm",
         ),
     ] = False,
@@ -114,7 +114,12 @@ def compact(
         raise typer.BadParameter("--confirm cannot be combined with --dry-run")
     client = connection.client()
     if confirm:
+        before = json.loads(
+            client.get("/compactor", headers={"Accept": "application/json"})
+        )
         client.post("/compactor/confirm", b"", {})
+        for held in before.get("held", ()):
+            say(f"confirmed: {held['reason'].rpartition(';')[0]}")
     switches = {"closed": closed, "upgrade": upgrade}
     params = [(name, "true") for name, is_on in switches.items() if is_on]
     # A dry run has its own route, because an older server would ignore a dry-run

@@ -67,7 +67,7 @@ _MAX_BACKOFF = _option(
 _PARTIAL = _option(
     "--allow-partial-response",
     None,
-    "If too many ingesters are absent, query what is there, with a warning.",
+    "If lines are lost or ingesters absent, query what is there, with a warning.",
 )
 _STDIN = _option("--stdin", None, "Query standard input instead of a server.")
 

@@ -105,6 +105,7 @@ class Installations:
         rules: returns this installation's current rules.
         own_id: this installation's ULID; set before the first `update`.
         delay_ns: how long hidden objects are kept.
+        former_id: that of the single process whose data directory this member has.
     """
 
     store: ObjectStore
@@ -112,6 +113,7 @@ class Installations:
     instance: str
     own_id: str = ""
     delay_ns: int = 0
+    former_id: str = ""
     _own: InstallationRecord | None = None
     _before: InstallationRules | None = None  # None until the records have been read
     _lock: threading.Lock = field(default_factory=threading.Lock)
@@ -195,7 +197,8 @@ class Installations:
             before = self._own or found.newest
             self._before = before.rules if before else self._unrecorded(rules)
             self._misread = self._misread_of(before)
-            overruled = before.dismissed if before else ()
+            former = (k for k in found.others if k.endswith(f"-{self.former_id}.json"))
+            overruled = {*former, *(before.dismissed if before else ())}
             self._others = _distinct(
                 each for key, each in found.others.items() if key not in overruled
             )
@@ -205,7 +208,7 @@ class Installations:
                     self._name,
                     now_ns,
                     rules,
-                    tuple(key for key in overruled if key in found.others),
+                    tuple(key for key in found.others if key in overruled),
                     misread=self._misread,
                     shortened=self._shortened(rules, before, wall_ns),
                 )

@@ -186,6 +186,10 @@ class Compactor:
             self._suspects.add(tenant)
             self._has_suspects.set()
 
+    def reread_holds(self) -> None:
+        """Follow a confirmation without waiting for a round."""
+        self._has_suspects.set()
+
     async def run(
         self, *, closed: bool = False, upgrades: bool = False
     ) -> Sequence[DayReport]:
@@ -278,6 +282,7 @@ class Compactor:
         suspects, self._suspects = self._suspects, set()
         await self._update_holds()
         await self._find_tenants()
+        self.metrics.held.set(bool(self.hold_reasons()))
         reports = {n: Report(n, self.metrics) for n in suspects & self._tenants.keys()}
         await self._for_each(sorted(reports), reports, TenantCompactor.check)
 

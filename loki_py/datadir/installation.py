@@ -20,6 +20,13 @@ _NOT_IN_IDS = re.compile(r"[^a-z0-9-]+")
 log = logger_of("compactor")
 
 
+def stored_id(directory: Path) -> str:
+    """Return the id that a single process has stored here, or "". Blocking."""
+    with suppress(FileNotFoundError, NotADirectoryError, PermissionError):
+        return id_of((directory / NAME).read_bytes()) or ""
+    return ""
+
+
 def id_in_directory(directory: Path, new_id: str) -> str:
     """Return the stored id; if there is none, store and return `new_id`. Blocking."""
     path = directory / NAME

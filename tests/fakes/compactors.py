@@ -98,6 +98,7 @@ class World:
         self.clock = SettableClock(NOON + DAY)
         self.space = Workspace(self.store, "c-0", folder, self.clock, at_step)
         self.requests = DeleteStore(self.store)
+        self.ledger, self.all_keep_ledgers = None, True
         self.ingesters = Ingesters()
         self.has_overrides = False
         self.set_limits()
@@ -127,6 +128,8 @@ class World:
             delay_ns=DELAY,
             at_step=self.space.at_step,
             tables=self.new_tables(InProcess(self.space)),
+            ledger=self.ledger,
+            all_keep_ledgers=lambda: self.all_keep_ledgers,
         )
         self.registry = CollectorRegistry()
         self.compactor = Compactor(

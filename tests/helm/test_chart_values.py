@@ -78,6 +78,15 @@ INCONSISTENT_VALUES = {
     },
     "s3.bucket is empty": {"storage": {"type": "s3"}},
     "there are only 1 ingesters": {**CLUSTER, "singleBinary": {"replicas": 1}},
+    "replication_factor is 9": {
+        **CLUSTER,
+        "loki": {"config": {"common": {"replication_factor": 9}}},
+    },
+    "remove loki.config.common.ring.kvstore.store": {
+        **CLUSTER,
+        "loki": {"config": {"common": {"ring": {"kvstore": {"store": "inmemory"}}}}},
+    },
+    "has no memberlist": {"loki": {"config": {"memberlist": {"join_members": ["a"]}}}},
     "there are only 2 zones": {
         **CLUSTER,
         "singleBinary": {"replicas": 2},

@@ -11,6 +11,16 @@
 {{- if and $isCluster (not (include "loki-py.hasEtcd" .)) -}}
 {{- fail "multiple processes need etcd for the ring: set etcd.enabled or etcd.external.endpoints" -}}
 {{- end -}}
+{{- $common := default dict .Values.loki.config.common -}}
+{{- if gt ($common.replication_factor | int) $count -}}
+{{- fail (printf "loki.config.common.replication_factor is %d, but there are only %d ingesters" ($common.replication_factor | int) $count) -}}
+{{- end -}}
+{{- if and (include "loki-py.hasEtcd" .) (ne (default "etcd" (($common.ring).kvstore).store) "etcd") -}}
+{{- fail "the ring is in etcd: remove loki.config.common.ring.kvstore.store" -}}
+{{- end -}}
+{{- if and (.Values.loki.config.memberlist).join_members (not (include "loki-py.hasEtcd" .)) -}}
+{{- fail "loki-py has no memberlist: remove loki.config.memberlist, and set etcd.enabled for a cluster" -}}
+{{- end -}}
 {{- if and .Values.etcd.enabled .Values.etcd.external.endpoints -}}
 {{- fail "etcd.enabled and etcd.external.endpoints are mutually exclusive" -}}
 {{- end -}}

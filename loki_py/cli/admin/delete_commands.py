@@ -9,6 +9,7 @@ from loki_py.base.time_units import NS_PER_S
 from loki_py.cli.admin.inspect_commands import print_rows
 from loki_py.cli.connection import Connection
 from loki_py.cli.options import From, TimeOptions, Timezone, To, group_of, option
+from loki_py.cli.terminal import say
 from loki_py.client.connection import RequestFailed, path_of
 from loki_py.config.units import print_time
 
@@ -34,13 +35,15 @@ def create(
         request.append(("end", str(end_ns // NS_PER_S)))
     if max_interval:
         request.append(("max_interval", max_interval))
-    connection.client().request("POST", path_of(PATH, request))
+    _request(connection, "POST", request)
     print("Deleted. `loki-py delete list` shows the request.")
+    if not connection.org_id:
+        say("that concerns only the default tenant, or the token's; see --org-id")
 
 
 def list_requests(*, connection: Connection) -> None:
     """List the delete requests that are not cancelled."""
-    found = json.loads(connection.client().get(PATH))
+    found = json.loads(_request(connection, "GET", []))
     print_rows(
         {
             "id": each["request_id"],
@@ -75,6 +78,23 @@ def cancel(
         hint = "--force cancels the request, but lines that it has removed stay lost"
         raise RequestFailed(f"{error}\n{hint}", status=400) from None
     print("Cancelled.")
+
+
+def _request(
+    connection: Connection, method: str, params: list[tuple[str, str]]
+) -> bytes:
+    client = connection.client()
+    try:
+        return (
+            client.get(PATH)
+            if method == "GET"
+            else client.request(method, path_of(PATH, params))
+        )
+    except RequestFailed as error:
+        if error.status != 404:
+            raise
+        hint = "deletes need a querier, and compactor.retention_enabled: true"
+        raise RequestFailed(f"{error}; {hint}", status=404) from None
 
 
 app = group_of(

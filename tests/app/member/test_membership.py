@@ -125,7 +125,7 @@ async def test_holder_that_leaves_permanently_need_not_sign_the_repair_marker(wo
     assert (c.ingester.is_closed, c.ingester.hot_bytes) == (True, 0)
 
 
-async def test_loss_of_two_disks_is_warned_about_until_an_operator_accepts_it(world):
+async def test_loss_of_two_disks_is_reported_until_an_operator_accepts_it(world):
     a, b, _ = await world.start("abc")
     world.clock.advance(3_600 * 10**9)
     await a.lifecycler.beat()
@@ -144,6 +144,21 @@ async def test_loss_of_two_disks_is_warned_about_until_an_operator_accepts_it(wo
     assert await a.warnings() == ()
     with pytest.raises(ValidationFailed, match="no possible loss"):
         await b.ring.writes.accept(name)
+
+
+@pytest.mark.parametrize(("factor", "losses_count"), [(3, 0), (1, 1)])
+async def test_damaged_file_of_a_member_is_left_to_the_ring(
+    world, factor, losses_count
+):
+    a, *_ = await world.start("abc", factor=factor)
+    (damaged := a.folder / "wal/1-2-3.bytes").touch()
+    a.losses.add_file(damaged)
+
+    for _ in range(2):
+        await a.update()
+
+    assert await a.running_repairs() == [("a", "damaged", ("b", "c"))]
+    assert (a.losses.known(), len(await a.warnings())) == ((), losses_count)
 
 
 async def test_losing_a_second_disk_after_its_flush_is_not_a_data_loss(world):
