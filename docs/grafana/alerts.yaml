@@ -244,6 +244,12 @@ groups:
         annotations:
           summary: "Local entries cannot be read on {{ $labels.instance }}."
 
+      - alert: LokiPyObjectsVanished
+        expr: max by (job) (loki_py_problems{kind="objects_vanished"}) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Packs or delete requests have vanished from the object store.
+
       - alert: LokiPyCacheFails
         expr: loki_py_problems{kind="cache_fails"} > 0
         for: 15m

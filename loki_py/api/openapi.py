@@ -148,8 +148,8 @@ _TENANT = {
 _PARTIAL = {
     "name": PARAMETER,
     "in": "query",
-    "description": "`true`: if too many ingesters are absent, return what the others"
-    " and the bucket have, with a warning. Default: the tenant's limit of this name.",
+    "description": "`true`: if entries are lost, or too many ingesters are absent, "
+    "return the rest with a warning. Default: the tenant's limit of this name.",
     "schema": {"type": "boolean"},
 }
 _SCHEMES = {

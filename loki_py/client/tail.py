@@ -18,10 +18,13 @@ from heapq import heappop, heappush
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 from urllib.parse import urlencode
 
+import msgspec
+
 from loki_py.client.answers import (
     CATEGORIZED,
     DroppedEntry,
     Rows,
+    WrongKind,
     decode_tail_frame,
 )
 from loki_py.client.connection import (
@@ -74,10 +77,17 @@ class Overlap:
     """
 
     def __init__(self, horizon_ns: int = 0, stored: Rows | None = None) -> None:
-        self.horizon_ns = horizon_ns
+        self._first_ns = horizon_ns
+        self._forgotten_ns = self._newest_ns = 0
         self._stored = [*_marks_of(stored)] if stored else []
         self._returned: list[tuple[int, int]] = []  # a heap
         self._repeats: Counter[tuple[int, int]] = Counter()
+
+    @property
+    def horizon_ns(self) -> int:
+        if self._returned and self._newest_ns < self._first_ns:  # all entries are late
+            return self._returned[0][0]
+        return max(self._first_ns, self._forgotten_ns)
 
     def fresh(self, rows: Rows) -> Rows:
         """Return the rows that have not been returned before, and remember them.
@@ -91,7 +101,8 @@ class Overlap:
             else:
                 new.append(at)
                 heappush(self._returned, mark)
-        self._forget(min(max(rows.timestamp_ns, default=0), time.time_ns()))
+        self._newest_ns = max([self._newest_ns, *rows.timestamp_ns])
+        self._forget()
         return rows if len(new) == len(rows.lines) else rows.taken(new)
 
     def expect_again(self, start_ns: int) -> None:
@@ -102,13 +113,14 @@ class Overlap:
         """Mark the known entries as duplicates to drop when they are fetched again."""
         self._repeats = Counter(self._returned) | Counter(self._stored)
 
-    def _forget(self, newest_ns: int) -> None:
-        returned = self._returned
-        self.horizon_ns = max(self.horizon_ns, newest_ns - OVERLAP_NS)
+    def _forget(self) -> None:
+        returned, newest_ns = self._returned, min(self._newest_ns, time.time_ns())
+        until_ns = max(self._forgotten_ns, newest_ns - OVERLAP_NS)
         while returned and (
-            returned[0][0] < self.horizon_ns or len(returned) > OVERLAP_ENTRIES_MAX
+            returned[0][0] < until_ns or len(returned) > OVERLAP_ENTRIES_MAX
         ):
-            self.horizon_ns = max(self.horizon_ns, heappop(returned)[0] + 1)
+            until_ns = max(until_ns, heappop(returned)[0] + 1)
+        self._forgotten_ns = until_ns
 
 
 def _marks_of(rows: Rows) -> Iterator[tuple[int, int]]:
@@ -293,7 +305,8 @@ class Tail:
                 Connections(self._strict, retries_max=0)
             ) as connections:
                 rows = fetch_page(connections, self._query, page)
-        except RequestFailed:  # the connection reports what also concerns it
+        except (RequestFailed, WrongKind, msgspec.DecodeError):
+            # The connection reports what also concerns it.
             return Overlap(now_ns)
         is_whole = len(rows.lines) < page.limit
         return Overlap(page.start_ns if is_whole else min(rows.timestamp_ns) + 1, rows)

@@ -73,11 +73,11 @@ class Audit:
                     self.ledger.store, marker_of(key, RequestState.CANCELLED), b""
                 )
         self.forget(expired)
-        retained = (key for key in listed if span_of(key).end_ns > retained_from_ns)
-        self._keep({key: span_of(key) for key in retained})
+        self._keep({key: span_of(key) for key in listed})
 
-    def keep_packs(self, catalog: Catalog) -> None:
-        """Expect the live packs from now on, and fold the ledger."""
+    def keep(self, catalog: Catalog) -> None:
+        """Expect the live packs and requests from now on, and fold the ledger."""
+        self._keep({key: span_of(key) for key in self.requests.last_read(self.tenant)})
         self._keep(
             {k: s for k, s in _spans_of(catalog.live()).items() if k in catalog.packs}
         )

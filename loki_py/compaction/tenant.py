@@ -433,7 +433,7 @@ class TenantCompactor:
     async def _update_ledger(self) -> None:
         if self.audit and self._tools.all_keep_ledgers():
             with self._despite_failures():
-                await self._call(self.audit.keep_packs, self.catalog)
+                await self._call(self.audit.keep, self.catalog)
 
     @contextlib.contextmanager
     def _despite_failures(self) -> Iterator[None]:

@@ -205,6 +205,10 @@ class DeleteStore:
         listed = self._store.list(prefix)
         return {key for key in listed if _NAME.fullmatch(key.removeprefix(prefix))}
 
+    def last_read(self, tenant: str) -> Collection[str]:
+        """Return the keys of the requests that `list` has last read."""
+        return self._read.get(tenant, {}).keys()
+
     def put_back(self, tenant: str, key: str, listed: Collection[str]) -> None:
         """Store a vanished object again, or else mark its request as lost."""
         lost = marker_of(key, RequestState.LOST)

@@ -33,7 +33,7 @@ _DISCARDED = {
 _MUTATED = {"loki_mutated_samples_total": "Entries that were modified, by reason."}
 _HIDDEN = {
     "loki_py_hidden_entries_total": (
-        "Pushed entries that a delete request or retention hid at once."
+        "Imported entries that a delete request or retention hid at once."
     )
 }
 

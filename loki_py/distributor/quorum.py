@@ -24,9 +24,10 @@ def too_few_replicas(
     count: int, *, replication_factor: int, unhealthy: Sequence[InstanceDesc]
 ) -> QuorumNotReached:
     """Return Loki's error for a ring that has no quorum."""
+    addresses = ",".join(each.address for each in unhealthy)
     return QuorumNotReached(
         f"at least {quorum_of(replication_factor)} live replicas required, could only "
-        f"find {count} - unhealthy instances: {','.join(i.address for i in unhealthy)}"
+        f"find {count}{addresses and f' - unhealthy instances: {addresses}'}"
     )
 
 

@@ -164,8 +164,8 @@ class Kind(Enum):
     RETENTION_SHORTENED = _Texts(
         "warning",
         "Retention was shortened",
-        "If that is a mistake, restore the former value. If not, this ends by itself, "
-        "or with `loki-py compact --confirm`.",
+        "If that is a mistake, restore the former value and run `loki-py compact`. If "
+        "not, this ends by itself, or with `loki-py compact --confirm`.",
     )
     OBJECTS_SET_ASIDE = _Texts(
         "warning",

@@ -85,7 +85,7 @@ async function save(query, { fromMs, toMs }, { end, print }) {
       href: blobUrl,
       download: `logs-${new Date(fromMs).toISOString().slice(0, 16)}${isPartial ? "-partial" : ""}.${end}`,
     }).click();
-    if (isPartial) showToast("The file is partial: lines of absent ingesters may be missing");
+    if (isPartial) showToast("The file is partial: lines may be missing");
     setTimeout(() => URL.revokeObjectURL(blobUrl), 6e4);
   } catch (error) {
     showToast(isAborted(error) ? "Stopped" : error.message);

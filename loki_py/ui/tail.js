@@ -23,7 +23,9 @@ const REFUSED =
 class Overlap {
   /** @param {bigint} horizon @param {object[]} stored the lines from before the tail began */
   constructor(horizon, stored = []) {
+    this.first = horizon;
     this.horizon = horizon;
+    this.forgotten = 0n;
     this.stored = new Set(stored.map(keyOf));
     this.shown = new Map();
   }
@@ -56,8 +58,10 @@ class Overlap {
     const now = BigInt(nsOf(Date.now()));
     const newest = times.at(-1) > now ? now : (times.at(-1) ?? 0n);
     const bounds = [newest - BigInt(OVERLAP_MS) * 1_000_000n, (times.at(-LINES_MAX) ?? 0n) + 1n];
-    for (const each of bounds) if (each > this.horizon) this.horizon = each;
-    for (const [key, ns] of this.shown) if (ns < this.horizon) this.shown.delete(key);
+    for (const each of bounds) if (each > this.forgotten) this.forgotten = each;
+    for (const [key, ns] of this.shown) if (ns < this.forgotten) this.shown.delete(key);
+    const first = newest && newest < this.first ? times[0] : this.first; // all lines may be late
+    this.horizon = first > this.forgotten ? first : this.forgotten;
   }
 }
 

@@ -102,7 +102,7 @@ async def test_a_tail_goes_through_the_proxy(proxy):
     with pytest.raises(RequestFailed, match="no response"):
         await asyncio.wait_for(anext(aiter(tail)), 60)
 
-    assert proxy.requests[0][0].startswith("CONNECT store.test:3100 ")
+    assert proxy.requests[-1][0].startswith("CONNECT store.test:3100 ")
 
 
 @pytest.mark.parametrize("proxy_url", ["proxy:3128", "socks5://proxy", "https://proxy"])

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import http
 import json
+import time
 from urllib.parse import parse_qs, urlsplit
 
 import pytest
@@ -64,16 +65,22 @@ def no_pauses(monkeypatch):
     monkeypatch.setattr("loki_py.client.tail.backoff_s", lambda *_, **__: 0)
 
 
+class Stored(list):
+    before = ()  # those that are there before the tail begins
+
+
 @pytest.fixture(autouse=True)
 def stored(monkeypatch):
     """Return the list that fake range queries read: ordered (ns, line) of a stream."""
-    entries = []
+    entries = Stored()
 
     def respond(_, _method, path, *__):
         params = parse_qs(urlsplit(path).query)
         assert params["allow_partial_response"] == ["false"]
         start_ns, limit = int(params["start"][0]), int(params["limit"][0])
-        found = [(ns, line, {}) for ns, line in entries if ns >= start_ns][:limit]
+        is_first = params["direction"] == ["backward"]  # the read before the tail
+        rows = reversed(entries.before) if is_first else entries
+        found = [(ns, line, {}) for ns, line in rows if ns >= start_ns][:limit]
         return json.dumps(streams_response(({"app": "a"}, found))).encode()
 
     monkeypatch.setattr(Connections, "_request_once", respond)
@@ -165,17 +172,41 @@ async def test_resumed_tail_misses_nothing_if_the_server_has_a_low_entry_limit(
     assert [entry.line for entry in found] == [f"line {i}" for i in range(1, 91)]
 
 
+def ago(seconds, text):
+    return time.time_ns() - seconds * 10**9, text
+
+
+def frame_of(*entries):
+    return frame(({"app": "a"}, [(ns, text, {}) for ns, text in entries]))
+
+
 async def test_tail_interrupted_before_its_first_entry_misses_nothing(store, stored):
     """The first frame after the reconnect lacks some entries from the outage."""
     client, scripts, _ = store
-    scripts.append([(1011, "keepalive ping timeout")])
-    scripts.append([line(3)])
-    stored += [(T + number, f"line {number}") for number in range(1, 4)]
+    stored += [ago(3, "line 1"), ago(2, "line 2"), ago(1, "line 3")]
+    scripts += [[(1011, "keepalive ping timeout")], [frame_of(stored[-1])]]
 
-    tail = client.tail('{app="a"}', start=T)
-    tail._opened_ns = T
+    found = await first(client.tail('{app="a"}'), 3)
 
-    assert [e.line for e in await first(tail, 3)] == ["line 1", "line 2", "line 3"]
+    assert [each.line for each in found] == ["line 1", "line 2", "line 3"]
+
+
+async def test_late_entries_of_an_outage_are_returned_but_no_earlier_ones(
+    store, stored, caplog
+):
+    client, scripts, _ = store
+    stored.before = [ago(100, "beyond the limit"), ago(5, "backlog")]
+    stored += sorted([*stored.before, ago(300, "late"), ago(1, "new")])
+    scripts += [[frame_of(stored.before[1]), (1012, "")], [frame_of(stored[-1])]]
+    tail = client.tail('{app="a"}', limit=1)
+
+    found = await first(tail, 3)
+
+    assert [each.line for each in found] == ["backlog", "late", "new"]
+    [gap] = tail.gaps
+    assert gap.start_ns <= gap.end_ns
+    assert ago(660, "")[0] < gap.horizon_ns <= ago(600, "")[0]
+    assert "missing only if their timestamp is before" in caplog.text
 
 
 async def test_tail_gives_up_if_the_store_keeps_closing(store):
@@ -273,7 +304,7 @@ def test_tail_deduplication_forgets_old_timestamps():
     overlap = Overlap()
     overlap.fresh(rows((1, T), (2, T + OVERLAP_NS + 1)))
 
-    assert overlap.interrupt() == T + OVERLAP_NS + 1
+    assert overlap.horizon_ns == T + 1
 
 
 def test_tail_deduplication_remembers_a_bounded_number_of_entries(monkeypatch):
@@ -282,4 +313,4 @@ def test_tail_deduplication_remembers_a_bounded_number_of_entries(monkeypatch):
     overlap = Overlap()
     overlap.fresh(rows(*((number, T + number) for number in range(30))))
 
-    assert overlap.interrupt() == T + 10
+    assert overlap.horizon_ns == T + 10

@@ -87,11 +87,11 @@ class Api:
     def get(self, path, **params) -> Response:
         return self.request("GET", path, params=params)
 
-    def push(self, streams) -> Response:
+    def push(self, streams, path=PUSH) -> Response:
         """Push [(labels, [(timestamp ns, line), …]), …] as JSON."""
         return self.request(
             "POST",
-            PUSH,
+            path,
             body=json.dumps(push_body(streams)).encode(),
             headers={"Content-Type": "application/json"},
         )

@@ -130,7 +130,7 @@ def line_of(app, i):
     return f"job {i % 90} übergeben ☃ “{'x' * (i % 50)}”{rare}"
 
 
-def push(server, tenant, start_ns, lines):
+def push(server, tenant, start_ns, lines, status=None):
     """Push `lines` lines to each of three streams, with timestamps 0.1 s apart."""
     streams = [
         {
@@ -144,14 +144,14 @@ def push(server, tenant, start_ns, lines):
         for app in ("web", "api", "jobs")
     ]
     body = json.dumps({"streams": streams}).encode()
-    send(server, tenant, "POST", "/loki/api/v1/push", body)
+    send(server, tenant, "POST", "/loki/api/v1/push", body, status)
 
 
-def send(server, tenant, method, path, body=None, **params):
+def send(server, tenant, method, path, body=None, status=None, **params):
     headers = {"Content-Type": "application/json"}
     with Api(server.port, tenant) as api:
         response = api.request(method, path, body=body, headers=headers, params=params)
-    assert 200 <= response.status < 300, response
+    assert response.status in ([status] if status else range(200, 300)), response
     return response
 
 

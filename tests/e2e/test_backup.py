@@ -1,6 +1,5 @@
 """`loki-py backup` copies a running store, and survives the loss of its files."""
 
-import json
 import shutil
 import stat
 import subprocess
@@ -77,12 +76,12 @@ def test_lost_local_files_are_named_and_their_lines_stay_in_the_backup(tmp_path)
         server.start()
         with Api(server.port) as api:
             api.push([({"app": "a"}, pairs[2:])])
-            warnings = json.loads(api.get("/loki/api/v1/labels").body)["warnings"]
+            refusal = api.get("/loki/api/v1/labels").text
         server.stop()
 
         status, text = back_up()
 
-        assert f"{server.data}/wal is empty" in str(warnings)
+        assert f"{server.data}/wal is empty" in refusal
         assert (status, "--accept-losses" in text) == (1, True)
         assert f"blocks/{block_file.name}.damaged was quarantined" in text
         assert "wal/volume-" in text

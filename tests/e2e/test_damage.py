@@ -18,6 +18,7 @@ FLIPS_NIGHTLY = 100
 STREAMS = ("a", "b", "c")
 PUSHES = 12
 DAMAGE = re.compile("damage|file quarantined|quarantined=[1-9]")
+PARTIAL = {"allow_partial_response": "true"}
 LINES = 250
 NOW_NS = time.time_ns() - 60 * 10**9
 
@@ -120,8 +121,10 @@ def check_served(folder, settings, case):
     with Server(settings, directory=folder) as server:
         server.start()
         with Api(server.port) as api:
-            responses = {key: response_of(api, *key) for key in WRITTEN}
-            log = server.log_tail()
+            responses = {key: response_of(api, *key, **PARTIAL) for key in WRITTEN}
+            strict = {key: response_of(api, *key) for key in WRITTEN}
+    for key, response in strict.items():
+        assert response.status == 500 or sorted(pairs_of(response)) == WRITTEN[key]
     lost = 0
     for key, response in responses.items():
         if response.status == 200:
@@ -129,7 +132,7 @@ def check_served(folder, settings, case):
             assert len(found) == len(set(found)), case
             assert set(found) <= set(WRITTEN[key]), case
             missing = len(WRITTEN[key]) - len(found)
-            assert not missing or DAMAGE.search(log), f"{case}: {missing} lines"
+            assert not missing or json.loads(response.body)["warnings"], case
         else:
             assert response.status == 500, (case, response)
             assert DAMAGE.search(response.text), (case, response)
@@ -139,12 +142,11 @@ def check_served(folder, settings, case):
     assert lost <= 0.6 * total, f"{lost} of {total} lines are gone: {case}"
 
 
-def response_of(api, stream, push):
+def response_of(api, stream, push, **params):
     """Query the lines of one push."""
     start_ns = NOW_NS + push * LINES
-    return api.query_range(
-        f'{{test="{stream}"}}', start=start_ns, end=start_ns + LINES, limit=10_000
-    )
+    span = {"start": start_ns, "end": start_ns + LINES}
+    return api.query_range(f'{{test="{stream}"}}', limit=10_000, **span, **params)
 
 
 def pairs_of(response):
@@ -193,7 +195,7 @@ def last_record_bytes():
     return sum(len(line) for _, line in WRITTEN[STREAMS[-1], PUSHES - 1])
 
 
-WARNING_ROUTES = (
+READING_ROUTES = (
     "query_range",
     "labels",
     "label/app/values",
@@ -211,29 +213,28 @@ WARNING_ROUTES = (
 @pytest.mark.parametrize(
     ("tenant", "retention"), [("a", "0s"), ("a|b", "0s"), ("a", "10m")]
 )
-def test_every_route_warns_of_a_quarantined_block_file(tenant, retention):
+def test_every_route_fails_or_warns_for_a_quarantined_block_file(tenant, retention):
     settings = {
         "auth_enabled": "true",
         "querier.multi_tenant_queries_enabled": "true",
         "limits_config.retention_period": retention,
     }
-    selector = '{app="api"}'
+    selector, loss = '{app="api"}', "0000000001.blocks.damaged"
     params = {"query": selector, "match[]": selector, "targetBytesPerShard": "1MB"}
     with Server(settings) as server:
         (server.data / "blocks").mkdir(parents=True)
         (server.data / "blocks" / "0000000001.blocks").write_bytes(b"cut")
         server.start()
         with Api(server.port, tenant) as api:
-            responses = {
-                route: json.loads(api.get(f"/loki/api/v1/{route}", **params).body)
-                for route in WARNING_ROUTES
-            }
+            for route in READING_ROUTES:
+                strict = api.get(f"/loki/api/v1/{route}", **params)
+                partial = api.get(f"/loki/api/v1/{route}", **params, **PARTIAL)
+
+                [warning] = json.loads(partial.body)["warnings"]
+                assert (strict.status, loss in strict.text) == (500, True), route
+                assert loss in warning, route
         with (
-            Client(server.url, tenant=tenant) as client,
-            pytest.warns(UserWarning, match="0000000001.blocks.damaged"),
+            Client(server.url, tenant=tenant, allow_partial_response=True) as client,
+            pytest.warns(UserWarning, match=loss),
         ):
             assert client.labels() == []
-
-    for route, response in responses.items():
-        [warning] = response["warnings"]
-        assert warning.startswith("0000000001.blocks.damaged cannot be read"), route

@@ -119,7 +119,8 @@ def test_lines_and_delete_requests_are_the_same_before_and_after_compaction(
             assert len(recorded["deletes"]["sized"]) == (release == "a370f99")
             assert delete_requests(server, "sized") == []
 
-            push(server, "shop", START_NS + 9 * HOUR_NS, 100)  # a client's retry
+            # A client's retry; the lines that were deleted since are refused.
+            push(server, "shop", START_NS + 9 * HOUR_NS, 100, status=400)
             send(server, "shop", "POST", "/flush")
             # Compact over six hours, to outlast the cancel period of delete requests
             # and then the delay before replaced objects are deleted.

@@ -41,7 +41,8 @@ def test_lines_that_expired_by_mistake_are_restored_and_verified(tmp_path):
         address = f"--addr=http://127.0.0.1:{server.port}"
         with Api(server.port) as api:
             for age in (10, 0):
-                api.push([({"app": "a"}, [(now_ns - age * DAY_NS, "line")])])
+                pairs = [(now_ns - age * DAY_NS, "line")]
+                api.push([({"app": "a"}, pairs)], "/loki/api/v1/backfill")
                 api.flush()
         shutil.copytree(server.data / "chunks", backup / "chunks")
 

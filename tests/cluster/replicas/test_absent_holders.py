@@ -1,6 +1,7 @@
 """Absent ingesters fail only the reads and tails that their claims reach."""
 
 import asyncio
+import re
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -40,6 +41,7 @@ class Ring:
         }
         self.ingesters = {name: FakeIngester(name) for name in self.holders}
         self.missing, self.lost, self.claims = "", (), FixedClaims()
+        self.losses = {}
         self.claims.by_name = {name: {} for name in self.holders}
         options = {
             "claims": self.claims,
@@ -55,7 +57,13 @@ class Ring:
     def read_set(self):
         entries = {name: each.entry for name, each in self.holders.items()}
         missing = tuple(map(entries.pop, self.missing))
-        return ReadSet((*entries.values(),), missing, self.lost, dict(self.holders))
+        return ReadSet(
+            (*entries.values(),),
+            missing,
+            self.lost,
+            dict(self.holders),
+            losses=self.losses,
+        )
 
     def write_table(self):
         return None
@@ -112,6 +120,21 @@ async def test_error_says_from_when_the_tenant_is_affected_or_why_not(ring):
     ring.claims.by_name = {}
     with pytest.raises(EntriesMissing, match="etcd or the bucket cannot be read"):
         await ring.source.select("t", scan)
+
+
+async def test_lost_disks_fail_only_the_reads_that_their_claims_reach(ring):
+    lost = ring.holders["a"]
+    repair = Repair("forgotten", 10**9, (), lost_with=("a", "b"))
+    ring.losses = {"a~1": RepairMarker(lost.entry, lost.holding, repair)}
+    ring.claims.by_name["a"] = {"t": 100}
+
+    async def warnings(tenant, start_ns, end_ns):
+        return (await ring.source.select(tenant, Scan((), start_ns, end_ns))).missing
+
+    [warning] = await warnings("t", 0, 101)
+    assert re.fullmatch("partial response: .*`loki-py accept-loss a~1`", warning)
+    spared = ("t", 0, 100), ("u", 0, 101), ("t", 10**9, 10**10)
+    assert [await warnings(*each) for each in spared] == [()] * 3
 
 
 async def test_unknown_claims_include_everything(ring):

@@ -60,7 +60,7 @@ class Store:
     async def call(self, method, path, status=200, **given):
         response = await self.http.request(method, path, timeout=60, **given)
         assert response.status_code == status, response.text
-        return response.json() if response.content else response
+        return response.json() if response.content and status < 400 else response
 
     async def push(self, app, path="push", status=204, **lines):
         """Push lines; each keyword maps a line to its age in hours."""

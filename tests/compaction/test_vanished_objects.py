@@ -1,0 +1,160 @@
+"""The compactor notices what has vanished from a bucket, and nothing else."""
+
+import itertools
+
+import pytest
+from fakes.compactors import DAY, DELAY, HOUR, World
+
+from loki_py.compaction.audit import accept_packs
+from loki_py.storage.ledger import Ledger
+
+LOSS = "t/2023-11-14"
+
+
+def audited(folder, lifetime_ns=0, **options):
+    world = World(folder, **options)
+    world.ledger = Ledger(world.store, world.clock, lifetime_ns=lifetime_ns)
+    world.restart()
+    return world
+
+
+@pytest.fixture
+async def world(tmp_path):
+    """Return a store with one merged pack, which the compactor has seen."""
+    world = audited(tmp_path)
+    for hour in (0, 1):
+        world.flush(hour)
+    await world.settle()
+    return world
+
+
+def remove(world, *kinds):
+    removed = {
+        key: world.store.get(key) for kind in kinds for key in world.objects(kind)
+    }
+    for key in removed:
+        world.store.delete(key)
+    return removed
+
+
+async def losses_of(world):
+    world.restart()
+    await world.run()
+    return [each.id for each in world.compactor.losses()]
+
+
+@pytest.mark.parametrize("kinds", [["packs"], ["packs", "index"]])
+async def test_vanished_pack_is_a_loss_until_it_is_back(world, kinds):
+    before = await world.rows()
+    removed = remove(world, *kinds)
+
+    assert [await losses_of(world) for _ in range(2)] == [[LOSS]] * 2
+    for key, data in removed.items():
+        world.store.put(key, data)
+
+    assert (await losses_of(world), await world.rows()) == ([], before)
+
+
+async def test_accepted_loss_does_not_return(world):
+    remove(world, "packs")
+    await world.run()
+
+    assert not accept_packs(world.ledger, "t", "t/2023-11-15")
+    assert accept_packs(world.ledger, "t", LOSS)
+
+    for _ in range(3):
+        assert await losses_of(world) == []
+        world.clock.advance(DAY)
+    assert list(world.store.list("@ledger/")) == world.objects() == []
+
+
+async def test_vanished_index_file_of_a_new_pack_is_replaced_in_one_round(world):
+    key = world.flush(24, is_fresh=True)
+    await world.run(closed=False)
+    before = await world.rows()
+
+    world.store.delete(key)
+    await world.run(closed=False)
+
+    assert (await world.rows(), [*world.compactor.losses()]) == (before, [])
+
+
+async def test_objects_beyond_the_retention_are_not_missed(world):
+    world.set_limits(retention_period="1d")
+    remove(world, "packs", "index")
+
+    assert await losses_of(world) == []
+
+
+@pytest.mark.parametrize(("days", "losses"), [(1, [LOSS]), (3, [])])
+async def test_objects_that_a_lifecycle_rule_may_expire_are_not_missed(
+    tmp_path, days, losses
+):
+    world = audited(tmp_path, lifetime_ns=3 * DAY)
+    world.flush(0)
+    await world.run()
+    world.clock.advance(days * DAY)
+    remove(world, "packs")
+
+    assert await losses_of(world) == losses
+
+
+async def test_merges_of_a_compactor_without_a_ledger_are_no_loss(world):
+    world.all_keep_ledgers = False
+    await world.run()
+    ledger, world.ledger = world.ledger, None
+    world.restart()
+    world.flush(2)
+    await world.settle()
+
+    world.ledger, world.all_keep_ledgers = ledger, True
+
+    assert await losses_of(world) == []
+
+
+async def test_damaged_ledger_reports_no_loss_and_is_rebuilt(world):
+    for key in world.store.list("@ledger/"):
+        data = world.store.get(key)
+        world.store.delete(key)
+        world.store.put(key, data[:-1])
+    assert await losses_of(world) == []
+
+    remove(world, "packs", "index")
+
+    assert await losses_of(world) == [LOSS]
+
+
+async def test_vanished_request_is_written_again_or_else_a_loss(world):
+    request_id = world.delete('{app="app1"}')
+    await world.settle()
+    removed = remove(world, "deletes")
+
+    await world.run()
+    assert world.objects("deletes") == [*removed]
+
+    remove(world, "deletes")
+    assert await losses_of(world) == [f"t/{request_id}"]
+    assert world.requests.cancel_lost("t", f"t/{request_id}")
+    assert await losses_of(world) == []
+
+
+@pytest.mark.slow
+async def test_crash_at_any_step_of_merging_and_deleting_leaves_no_loss(tmp_path):
+    for count in itertools.count():
+        steps = itertools.count(-count)
+
+        def crash(_, steps=steps):
+            if next(steps) == 0:
+                raise RuntimeError("crashed")
+
+        world = audited(tmp_path, at_step=crash)
+        for hour in (-30, 0, 1):
+            world.flush(hour)
+        world.set_limits(retention_period="2d")
+        world.delete('{app="app1"}')
+        for after_ns in (0, DELAY, HOUR, DELAY):
+            world.clock.advance(after_ns)
+            assert await losses_of(world) == [], count
+        if next(steps) <= 0:
+            break
+    assert count > 8
