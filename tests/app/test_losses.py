@@ -1,5 +1,6 @@
 """A whole process fails the reads that a known loss may touch, until that ends."""
 
+import asyncio
 import json
 import shutil
 import time
@@ -122,6 +123,32 @@ async def test_local_loss_spares_later_ranges_and_stays_accepted(tmp_path, harm)
     async with Store(tmp_path) as store:
         assert (await ask(store)).is_success
     assert findings_in(tmp_path) == []
+
+
+@pytest.mark.slow
+async def test_rule_fails_during_a_loss_and_its_alert_keeps_firing(tmp_path):
+    rule = {"alert": "Any", "expr": 'sum(count_over_time({app="a"}[1h]))'}
+    group = {"name": "g", "interval": "1s", "rules": [rule]}
+
+    async def wait_for(field, value):
+        for _ in range(200):
+            found = await store.call("GET", "/prometheus/api/v1/rules")
+            for each in found["data"]["groups"]:
+                if each["rules"][0][field] == value:
+                    return each["rules"][0]
+            await asyncio.sleep(0.1)
+        pytest.fail(f"{field} is not {value}: {found}")
+
+    async with Store(tmp_path) as store:
+        await store.push("a", unflushed=0)
+        await store.call("POST", f"{API}/rules/n", 202, json=group)
+        await wait_for("state", "firing")
+    shutil.rmtree(tmp_path / "blocks")
+
+    async with Store(tmp_path) as store:
+        failed = await wait_for("health", "err")
+
+    assert (failed["state"], "accept-loss" in failed["lastError"]) == ("firing", True)
 
 
 @pytest.mark.parametrize("harm", ["cut", "byte"])

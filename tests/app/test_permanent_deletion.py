@@ -89,3 +89,13 @@ async def test_retention_after_a_clock_jump_waits_for_confirmation_over_http(
         assert store.on_disk() == ["line"]
         await store.run()
         assert store.on_disk() == []
+
+
+async def test_listed_requests_have_whole_seconds_for_logcli(tmp_path):
+    async with Store(tmp_path) as store:
+        params = {"query": '{app="a"}', "start": 1_700_000_000}
+        await store.call("POST", f"{API}/delete", 204, params=params)
+
+        [listed] = await store.call("GET", f"{API}/delete")
+
+    assert {type(listed[name]) for name in ("start_time", "end_time")} == {int}

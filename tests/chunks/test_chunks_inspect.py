@@ -1,13 +1,16 @@
 """`inspect` reports the contents and the damage of packs and block files."""
 
 import pyarrow as pa
+import pytest
 from fakes.entry_batches import batch_of
 from fakes.rigs.block_files import SMALL as BLOCKS
 from fakes.rigs.block_files import encoded
 from fakes.rigs.pack_files import SMALL as PACK
 from fakes.rigs.pack_files import SMALL_SUMMARY
+from typer.testing import CliRunner
 
 from loki_py.chunks.inspect import NOT_CHECKED, OK, block_file_rows, pack_rows
+from loki_py.cli.admin.inspect_commands import app
 
 
 def tables_of(rows):
@@ -87,3 +90,17 @@ def test_damaged_block_is_reported():
     blocks = tables_of(block_file_rows(pa.py_buffer(bytes(changed))))["block"]
 
     assert [row["block"] for row in blocks if row["state"] != OK] == [2]
+
+
+@pytest.mark.parametrize("kind", ["pack", "blocks"])
+def test_check_exits_with_1_on_damage(tmp_path, kind):
+    data = bytearray(PACK if kind == "pack" else BLOCKS)
+
+    def status():
+        (tmp_path / "file").write_bytes(data)
+        arguments = [kind, str(tmp_path / "file"), "--check"]
+        return CliRunner().invoke(app, arguments).exit_code
+
+    assert status() == 0
+    data[100] ^= 1
+    assert status() == 1

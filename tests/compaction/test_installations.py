@@ -422,3 +422,18 @@ async def test_two_files_are_not_held_in_a_store_that_this_release_has_used(worl
     await world.run()
 
     assert len(await world.rows("t")) == RECENT
+
+
+@pytest.mark.parametrize("is_former", [False, True])
+async def test_single_process_that_became_a_member_is_no_other_installation(
+    world, is_former
+):
+    world.set_limits(**LONG)
+    await world.run()
+    member = beside(world, f"{2:026}", **SHORT)
+    own = member.compactor.tools.policy.holds.installations
+    own.former_id = world.installation if is_former else ""
+
+    await member.run()
+
+    assert ("another installation" in own.reason("t")) != is_former

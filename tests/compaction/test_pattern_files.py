@@ -41,7 +41,7 @@ def test_files_of_a_day_go_after_those_of_the_same_write(tombstones, before_ns, 
     scrubber.scrub("t", tombstones, before_ns=before_ns)
 
     assert planned == [(key, reason) for key in removed]
-    assert [*store.list("")] == others
+    assert sorted(store.list("")) == others
 
 
 def test_backup_checks_the_checksum_that_the_docs_show(tmp_path):

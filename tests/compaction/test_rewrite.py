@@ -27,7 +27,8 @@ START = 20_000 * DAY_NS
 
 def merged(store, folder, *, pack_bytes=1 << 30):
     """Merge all packs of the store; return the new packs and the duplicate count."""
-    files = [decode_index_file(store.get(key)) for key in store.list("t/index/")]
+    keys = sorted(store.list("t/index/"))
+    files = [decode_index_file(store.get(key)) for key in keys]
     stored, packs = stored_of(files), []
 
     def upload(path, _):

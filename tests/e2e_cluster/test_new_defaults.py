@@ -118,3 +118,24 @@ def test_with_tokens_only_members_are_served_once_all_are_upgraded(tmp_path, rel
         until(lambda: all(map(is_refused, nodes)))
         assert push(nodes[0], "last") == 204
         assert read(nodes[1]) == [*lines, "last"]
+
+
+def test_one_confirmation_ends_the_hold_of_every_compactor(tmp_path):
+    period = "limits_config.retention_period"
+
+    def held():
+        return ["m means minutes" in str(node.status()) for node in nodes]
+
+    with Cluster(tmp_path, **{period: "90d"}) as cluster:
+        nodes = cluster.add("a", "b", "c")
+        with nodes[0].api() as api:
+            assert api.request("POST", "/compactor/run").status == 200
+        for node in nodes:
+            node.settings[period] = "90m"
+            upgrade(node)
+        until(lambda: all(held()))
+
+        with nodes[1].api() as api:
+            assert api.request("POST", "/compactor/confirm").status == 204
+
+        until(lambda: not any(held()))

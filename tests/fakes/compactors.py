@@ -185,7 +185,7 @@ class World:
         return await rows_stored(self.store, now_ns=self.clock.now_ns(), tenant=tenant)
 
     def objects(self, kind="", tenant="t"):
-        return list(self.store.list(f"{tenant}/{kind}"))
+        return sorted(self.store.list(f"{tenant}/{kind}"))
 
     def live(self, tenant="t"):
         return CheckedCatalog.of(self.store, tenant).catalog.live()

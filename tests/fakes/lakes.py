@@ -24,12 +24,19 @@ DELETED = '{service_name="cart"} |= "card=4"'
 TOKENS = {"admin": ("*", "admin"), "shop": ("shop", "read"), "agent": ("shop", "write")}
 
 
+class UnorderedStore(FilesystemStore):
+    """Lists in reverse, since buckets promise no order."""
+
+    def list(self, prefix):
+        return reversed([*super().list(prefix)])
+
+
 class LakeWorld(World):
     """A compactor that publishes Iceberg tables to an object store in a directory."""
 
     def __init__(self, folder, at_step=lambda _: None):
         self.root = folder / "objects"
-        store = FilesystemStore(self.root)
+        store = UnorderedStore(self.root)
         store.start()
         super().__init__(folder / "work", store, at_step)
 

@@ -39,11 +39,11 @@ class MemoryStore:
         return pa.BufferReader(self.get(key))
 
     def list(self, prefix: str) -> Iterator[str]:
-        """Yield a sorted snapshot of the keys under the prefix."""
+        """Yield the keys under the prefix; in reverse, since no order is promised."""
         check_prefix(prefix)
         with self._lock:
             keys = sorted(key for key in self._objects if key.startswith(prefix))
-        yield from keys
+        yield from reversed(keys)
 
     def folders(self, prefix: str) -> Iterator[str]:
         """Yield a sorted snapshot of the folders directly under the prefix."""

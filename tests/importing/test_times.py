@@ -98,6 +98,15 @@ def test_timestamp_is_parsed_from_common_line_formats(line, nanos):
     assert timed(f"{line}\n") == [(ns(T, nanos), line)]
 
 
+@pytest.mark.parametrize("number", ["NaN", "-Infinity", "[1, NaN]"])
+def test_json_record_keeps_its_time_after_a_number_that_json_lacks(number):
+    lines = [f'{{"a": 1, "time": "{T}Z"}}', f'{{"a": {number}, "time": "{T}.5Z"}}']
+
+    found = timed("\n".join(lines))
+
+    assert found == [(ns(T), lines[0]), (ns(T) + 500_000_000, lines[1])]
+
+
 def test_timestamp_format_may_change_within_a_file():
     lines = ["Nov 14 22:13:20 a", "Nov 14 22:13:21 b", "2023-11-14T22:13:22+00:00 c"]
 

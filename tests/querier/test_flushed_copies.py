@@ -137,7 +137,7 @@ async def test_only_packs_without_overlap_or_tombstone_may_go_to_other_queriers(
 
 async def test_damaged_replica_pack_fails_only_the_queries_that_read_it():
     store = store_of(ROWS, ROWS)
-    oldest = next(store.list("t/packs/"))
+    oldest = min(store.list("t/packs/"))
     store.put(oldest, store.get(oldest)[:-1])
 
     assert len((await result_of(store, QUERIES[3]))[0]) == 200

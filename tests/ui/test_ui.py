@@ -478,6 +478,24 @@ def test_tail_resumes_without_a_gap_after_a_store_restart(open_page, store):
     )
 
 
+@pytest.mark.parametrize("late_s", [0, 45])
+def test_quiet_tail_shows_all_lines_that_arrived_during_a_restart(
+    open_page, store, late_s
+):
+    page = open_page(query=f'{{app="quiet{late_s}"}}', view="live")
+    expect(page.locator("#tools")).to_contain_text("lines/s")
+
+    page.context.set_offline(True)
+    store.restart()
+    start_ns = time.time_ns() - late_s * 10**9
+    lines = [(start_ns + n, f"error {n}") for n in range(300)]
+    push(store, [({"app": f"quiet{late_s}"}, lines)])
+    page.context.set_offline(False)
+
+    expect(page.locator(".row").last).to_have_attribute("aria-posinset", "300")
+    expect(page.locator("#gap")).to_contain_text("missing only if stamped before")
+
+
 def test_a_refused_tail_names_the_likely_cause(browser, store):
     reader = Reader(browser, store)
     # Simulate a proxy that drops the upgrade: the handshake gets a plain response.

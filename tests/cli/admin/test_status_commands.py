@@ -126,3 +126,18 @@ def test_ingesters_are_listed_with_what_is_unknown(run, server):
         "n2 - absent no unknown",
         "n3 - present unknown -",
     ]
+
+
+def test_listed_losses_are_shown_and_accepted(run, server):
+    loss = {"id": "t/2026-01-01", "message": "It has vanished.", "remedy": "Restore."}
+    found = {"healthy": False, "problems": [], "members": [], "parts": []}
+    server.responses = {
+        "/status": found | {"losses": [loss, loss]},
+        "/refusals": {"data": []},
+        "/accept_loss": {},
+    }
+
+    assert "LOSS t/2026-01-01: It has vanished.\n  Remedy: Restore." in run("status")[1]
+    assert run("accept-loss")[0] == 2
+    assert run("accept-loss", "--all")[:2] == (0, "Accepted t/2026-01-01.\n")
+    assert server.requests[-1] == ("/accept_loss", {"id": "t/2026-01-01"})

@@ -7,7 +7,7 @@ from fakes.minio_server import MinioServer
 from fakes.rigs.store_contract import (  # noqa: F401
     test_deleted_object_is_gone_and_may_be_deleted_again,
     test_folder_listing_returns_each_direct_subfolder_once,
-    test_list_is_ascending_and_exact_for_any_prefix,
+    test_list_is_exact_for_any_prefix,
     test_missing_object_is_not_found,
     test_object_comes_back_as_it_was_put,
     test_open_object_stays_readable_after_it_is_deleted,

@@ -6,6 +6,7 @@ import subprocess
 import warnings
 
 import pytest
+from botocore.exceptions import ClientError
 from fakes.fault_proxy import FaultProxy
 from fakes.required import require
 from fakes.s3_servers import MotoServer, RcloneServer
@@ -347,3 +348,19 @@ def test_upload_may_take_longer_than_the_timeouts_while_it_moves(moto):
         store.put("t/1", DATA * 6)
 
         assert store.get("t/1") == DATA * 6
+
+
+def test_denied_key_is_missing_only_if_a_listing_lacks_it(moto, monkeypatch):
+    """Ceph denies a missing key to those who may list only one prefix."""
+
+    def denied(*_, **__):
+        raise ClientError({"Error": {"Code": "AccessDenied"}}, "GetObject")
+
+    with through_proxy(moto) as (store, _, _):
+        store.put("t/there", b"x")
+        monkeypatch.setattr(store, "_get", denied)
+
+        with pytest.raises(ObjectNotFound):
+            store.get("t/the")
+        with pytest.raises(Unavailable, match="AccessDenied"):
+            store.get("t/there")
