@@ -13,7 +13,9 @@ from loki_py.api.backends import QuerierBackend
 from loki_py.app.base import Base, Component
 from loki_py.app.deletion import Deletion
 from loki_py.app.ingester import Ingesters
+from loki_py.app.member.settings import index_lag_ns
 from loki_py.base.runtime.lifecycle import Hooks, Service
+from loki_py.base.time_units import NS_PER_S
 from loki_py.config.limits import Overrides
 from loki_py.querier.exec.served import ServedLeaves, ShardCalls
 from loki_py.querier.exec.shards import QueryShards
@@ -60,12 +62,14 @@ class ReadPath:
         kind = FederatedSources if own.takes_several_tenants else Sources
         self.executor, self._memory = ingesters.executor, ingesters.memory
         self._is_serving = bool(ingesters.cluster and ingesters.own)
+        lag_ns = index_lag_ns(base.config) if base.config.is_clustered else 0
         self.sources = kind(
             [ingesters.source],
             self.reader,
             ingesters.on_lost,
             deletion.tombstones,
             on_vanished=on_vanished,
+            index_lag_s=lag_ns / NS_PER_S,
             coordinate=self.executor.coordinate,
             oldest_ns_of=lambda tenant: oldest_ns_of(
                 limits_of(tenant), now_ns=base.clock.now_ns()

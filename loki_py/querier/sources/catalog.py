@@ -81,6 +81,8 @@ class Sources:
         on_lost: called with an instance that was lost while it was read; with "" if a
             block file of our own ingester is damaged.
         on_vanished: called with a tenant whose read has met a vanished object.
+        index_lag_s: for how long an ingester reads a flush from its block files, even
+            from damaged ones, because some querier may not know its packs yet.
         allows_partial: whether a read that may lack entries warns, instead of failing.
         tombstones: the active tombstones; None if nothing is ever deleted or expired.
         policy: hides streams from every method, and so from all that reads entries,
@@ -101,6 +103,7 @@ class Sources:
     oldest_ns_of: Callable[[str], int | None] = lambda _: None
     on_vanished: Callable[[str], None] = lambda _: None
     allows_partial: bool = False
+    index_lag_s: float = 0
     _series_slots: asyncio.Semaphore = field(
         default_factory=lambda: asyncio.Semaphore(SERIES_READ_MAX)
     )
@@ -113,18 +116,23 @@ class Sources:
 
         Raises: Unavailable after too many losses, and any error of `read`.
         """
+        damaged_count = 0
         for _ in range(LOSSES_MAX):
             try:
                 return await read()
             except PackGone:
                 self.store.index.refresh_listing()
             except CopyDamaged:
+                damaged_count += 1
                 if self.on_lost is not None:
                     self.on_lost("")
             except InstanceLost as lost:
                 if self.on_lost is None:
                     raise
+                damaged_count += isinstance(lost.__cause__, CopyDamaged)
                 self.on_lost(lost.instance_id)
+        if damaged_count == LOSSES_MAX:
+            await asyncio.sleep(self.index_lag_s)
         try:
             return await read()
         except PackGone:
