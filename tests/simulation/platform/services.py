@@ -201,7 +201,7 @@ class BucketClient:
 
     def list(self, prefix: str) -> Iterator[str]:
         def page_at(position: Position) -> Page[None]:
-            keys = [key for key in self.objects.list(prefix) if key > max(position)]
+            keys = sorted(k for k in self.objects.list(prefix) if k > max(position))
             if keys and self._suffers("cut", "listing cut"):
                 count = SCHEDULER.rng.randrange(min(len(keys), PAGE_KEYS))
                 return Page(
