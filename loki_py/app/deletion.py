@@ -31,12 +31,14 @@ class Deletion:
         requests: accepts delete requests.
         services: needed by every component that uses `tombstones` or `requests`.
         on_confirmed: called when an operator has confirmed holds, at any member.
+        reread: makes this process list a tenant's requests again.
     """
 
     tombstones: ActiveTombstones | None = None
     requests: Deletions | None = None
     services: Mapping[str, Service] = field(default_factory=dict)
     on_confirmed: list[Callable[[], None]] = field(default_factory=list)
+    reread: Callable[[str], None] = lambda _: None
 
 
 class RecordedRetentions:
@@ -88,4 +90,4 @@ def deletion_of(base: Base, cluster: "Cluster | None") -> Deletion:
     requests = Deletions(
         stored, overrides, clock, own.cancel_ns, own.delete_interval_ns_max, notify
     )
-    return Deletion(tombstones, requests, services, on_confirmed)
+    return Deletion(tombstones, requests, services, on_confirmed, changed)

@@ -337,6 +337,7 @@ def _components_of(
     if roles & {"querier", "ruler"}:
         reads = ReadPath(base, ingesters, deletion, news.suspect)
         news.listeners.append(reads.reader.index.refresh_listing)
+    news.listeners.append(deletion.reread)
     if ingesters.own is not None:
         ingester = ingester_component(base, ingesters.own, cluster)
     if reads and "querier" in roles:

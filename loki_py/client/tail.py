@@ -174,11 +174,13 @@ class Tail:
         delay_s: int,
         limit: int,
         told: Callable[[str], None] = _log.warning,
+        warned: Callable[[str], None] | None = None,
     ) -> None:
         """Create the tail; it connects when the iteration starts.
 
         Args:
             told: called with messages about interruptions.
+            warned: called instead with what an interruption may have missed.
         """
         self._server = server
         # A partial response would leave a gap that nothing reports.
@@ -187,7 +189,7 @@ class Tail:
         self._start_ns = start_ns
         self._delay_s = delay_s
         self._limit = limit
-        self._report = told
+        self._report, self._warn = told, warned or told
         self._overlap = Overlap()
         self._has_frames = False
         self._ended_ns: int | None = None  # when the running interruption began
@@ -281,7 +283,7 @@ class Tail:
                 Gap(self._ended_ns, time.time_ns(), self._overlap.horizon_ns)
             )
             self._ended_ns = None
-            self._report(str(self.gaps[-1]))
+            self._warn(str(self.gaps[-1]))
         async with self._connection as connection:
             async for message in connection:
                 rows, dropped = decode_tail_frame(message)

@@ -396,7 +396,12 @@ class TenantCompactor:
                 await self._call(audit.check_requests, retained_from_ns=from_ns)
             if not self._tools.all_keep_ledgers():
                 await self._call(audit.clear)
-        await self._call(self.update_due)
+        before, notify = [*self._lost_requests], self._tools.on_losses_changed
+        try:
+            await self._call(self.update_due)
+        finally:
+            if notify and [*self._lost_requests] != before:
+                await notify(self.tenant)
 
     async def _check_packs(self, report: Report) -> None:
         """Index the packs that need it, and record those that have vanished."""

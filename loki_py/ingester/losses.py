@@ -20,7 +20,7 @@ from loki_py.model.losses import ANY_TIME, Loss, Span, warnings_about
 
 ACCEPTED_SUFFIX = ".accepted"
 
-_WAY_BACK = "stop the store and restore the file from a backup"
+_WAY_BACK = "stop the store, restore {} from a backup, and move {} away"
 
 log = logger_of("ingester")
 
@@ -75,14 +75,17 @@ class LocalLosses:
         elif is_accepted(path):
             return
         cause = f"unreadable bytes of the WAL are in {path.name}"
+        original = f"wal/{path.name.partition('-')[0]}.wal"
         spans = {"": ANY_TIME}
         with suppress(OSError):
             spans = {"": self.pushed_before(path.stat().st_mtime_ns)}
         if path.suffix == DAMAGED_SUFFIX:
             cause = f"the block file {path.name} cannot be read"
+            original = f"blocks/{path.stem}"
             with suppress(CorruptData, OSError):
                 spans = dict(_damaged_parts_of(path)) or spans
-        losses = [Loss(path.name, cause, _WAY_BACK, *each) for each in spans.items()]
+        way_back = _WAY_BACK.format(original, path.name)
+        losses = [Loss(path.name, cause, way_back, *each) for each in spans.items()]
         self.add(losses, partial(write_durably, _marker_of(path), []))
 
     def accept(self, losses: Sequence[Loss]) -> None:

@@ -131,7 +131,7 @@ def _loss_of(loss_id: str, keys: list[str], packs: Mapping[str, Span]) -> Loss:
     return Loss(
         loss_id,
         f"the pack {keys[0]} {what} vanished",
-        "restore the object store from a backup",
+        "copy it back from a backup, and run `loki-py compact`",
         first.tenant,
         Span(min(starts_ns), max(ends_ns)),
     )

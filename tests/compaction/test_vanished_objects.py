@@ -134,6 +134,7 @@ async def test_vanished_request_is_written_again_or_else_a_loss(world):
 
     remove(world, "deletes")
     assert await losses_of(world) == [f"t/{request_id}"]
+    assert world.told_of_losses == ["t"]
     assert world.requests.cancel_lost("t", f"t/{request_id}")
     assert await losses_of(world) == []
 

@@ -99,6 +99,7 @@ class World:
         self.space = Workspace(self.store, "c-0", folder, self.clock, at_step)
         self.requests = DeleteStore(self.store)
         self.ledger, self.all_keep_ledgers = None, True
+        self.told_of_losses = []
         self.ingesters = Ingesters()
         self.has_overrides = False
         self.set_limits()
@@ -106,6 +107,9 @@ class World:
         self.restart()
         self.compactor.tools.policy.holds.update()  # simulate an earlier run
         self.restart()
+
+    async def _tell_of_losses(self, tenant):
+        self.told_of_losses.append(tenant)
 
     def restart(self, *, is_enabled=True, **options):
         installations = Installations(
@@ -130,6 +134,7 @@ class World:
             tables=self.new_tables(InProcess(self.space)),
             ledger=self.ledger,
             all_keep_ledgers=lambda: self.all_keep_ledgers,
+            on_losses_changed=self._tell_of_losses,
         )
         self.registry = CollectorRegistry()
         self.compactor = Compactor(

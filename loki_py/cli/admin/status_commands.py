@@ -91,6 +91,8 @@ def refusals(
         print(shown_json(json.dumps(found["data"], ensure_ascii=False)))
     elif not found["data"]:
         print("No push was refused in the last day.")
+        if not all_tenants:
+            say("that concerns one tenant; see --org-id and --all")
     else:
         texts = ("\n".join(map(inert_row, _refusal_lines(r))) for r in found["data"])
         print("\n\n".join(texts))

@@ -23,7 +23,10 @@ if TYPE_CHECKING:
 
 
 class Printer:
-    """Prints entries on standard output and, unless `quiet`, messages on stderr."""
+    """Prints entries on standard output and messages on stderr.
+
+    If it is `quiet`, the only messages are those about missed entries.
+    """
 
     def __init__(self, style: EntryStyle, *, quiet: bool) -> None:
         self._style = style
@@ -43,9 +46,7 @@ class Printer:
     def drop(self, dropped: list[DroppedEntry]) -> None:
         for entry in dropped:
             labels = print_labels(tuple(sorted(entry.labels.items())))
-            self.note(
-                f"dropped by the server (slow client): {entry.timestamp} {labels}"
-            )
+            say(f"dropped by the server (slow client): {entry.timestamp} {labels}")
 
 
 def follow(
@@ -70,6 +71,7 @@ def follow(
             delay_s=delay_s,
             limit=request.limit,
             told=screen.note,
+            warned=say if isinstance(screen, Printer) else None,
         )
         screen.note(client.url_of(TAIL, tail.params()))
         async with tail:

@@ -243,7 +243,8 @@ def errors_of_pack(ref: PackRef) -> Iterator[None]:
     try:
         yield
     except CorruptData as error:
-        raise DataUnreadable(error.problem_of(f"pack {ref.key}")) from error
+        problem = error.problem_of(f"pack {ref.key}")
+        raise DataUnreadable(f"{problem}; `loki-py verify` names the repair") from error
     except ObjectNotFound as error:
         raise PackGone(
             f"pack {ref.key} is gone; `loki-py verify` names the repair"

@@ -6,9 +6,9 @@ annotations of the message classes. The readers accept snake_case field names, n
 as strings or with exponents, names of enum values, standard and URL-safe base64, and
 null.
 
-Unknown members are ignored, as OTLP demands. The exception is a log record, a record's
-body or an enclosing object that has only unknown members. Such a request is refused,
-because lines would be lost silently.
+Unknown members are ignored, as OTLP demands. But a request is refused if lines would be
+lost silently: if a log record, its body or an enclosing object has only unknown
+members, or if an enclosing object has an unknown array of objects in place of its own.
 
 Pure.
 """
@@ -217,6 +217,11 @@ class Request(_Message):
     resource_logs: list[_ResourceLogs] | None = None
 
 
+_LIST_OF: Mapping[type, str] = {
+    Request: "resource_logs",
+    _ResourceLogs: "scope_logs",
+    _ScopeLogs: "log_records",
+}
 _LINE_CONTAINERS = (Request, _ResourceLogs, _ScopeLogs, LogRecord, _Body)
 _DECODER = msgspec.json.Decoder(float_hook=_decimal)
 _USUAL_NAMES = {
@@ -269,6 +274,13 @@ def _read_message(kind: type, value: Any) -> Any:
         names = ", ".join(f"`{_shown(name)}`" for name in list(value)[:5])
         known = ", ".join(f"`{name}`" for name in sorted(fields) if "_" not in name)
         raise _InvalidValue(f"Object contains only unknown fields, {names}; of {known}")
+    if (own := _LIST_OF.get(kind)) and not found.get(own):
+        for given in value.keys() - fields.keys():
+            if isinstance(items := value[given], list) and dict in map(type, items):
+                usual = _USUAL_NAMES[own.encode()].decode().strip('":')
+                raise _InvalidValue(
+                    f"Object has `{_shown(given)}` instead of `{usual}`"
+                )
     return kind(**found)
 
 

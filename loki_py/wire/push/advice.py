@@ -32,6 +32,7 @@ _ENTRIES = re.compile(
     rb""" "(?=
         (?i:values|entries)" \s*:\s* \[\s* [\[{]
       | \w{1,40}" \s*:\s* \[\s* (?: \[\s*(?:"\d|\d+\s*,\s*") | \{\s*"(?:ts|line)" )
+      | (?i:value|entry)" \s*:\s* \[\s* "\d
     ) (?!streams")(\w+)""",
     re.VERBOSE,
 )

@@ -178,6 +178,14 @@ def test_broken_connection_resumes_without_gaps_or_duplicates(server, run):
     assert server.params(1)["start"] == str(T + 1)
 
 
+def test_quiet_tail_says_what_it_may_have_missed(server, run):
+    server.connections = [[frame(), ConnectionClosedError(None, None)], [frame()]]
+
+    _, _, err = run("tail", "x", "-q")
+
+    assert ("are missing only if" in err, "reconnecting" in err) == (True, False)
+
+
 def test_reconnect_at_the_max_duration_is_silent(server, run):
     server.connections = [
         [frame(stream((1, "one"))), closed("reached tail max duration limit")],

@@ -255,6 +255,14 @@ def test_object_with_only_unknown_fields_is_rejected(body, expected):
     assert text.endswith(expected)
 
 
+def test_records_under_a_wrong_key_beside_a_known_one_are_rejected():
+    logs = {"scope": {"name": "s"}, "logRecord": [{"body": {"stringValue": "lost"}}]}
+
+    status, text = refusal({"resourceLogs": [{"scopeLogs": [logs]}]})
+
+    assert (status, "`logRecord` instead of `logRecords`" in text) == (400, True)
+
+
 @pytest.mark.parametrize(
     ("name", "value", "expected"),
     [
