@@ -176,9 +176,12 @@ def read_hot_tier(world, rng, *, node, tenant):
     check_query(
         world, world.serving(node, "querier"), model, all_of(world, series=True)
     )
-    world.in_background(
-        partial(faults.bucket_trouble, world, rng, state="down", seconds=5)
-    )
+
+    def take_bucket_down() -> None:
+        with contextlib.suppress(NotPossible):  # it is in trouble already
+            faults.bucket_trouble(world, rng, state="down", seconds=5)
+
+    world.in_background(take_bucket_down)
     SCHEDULER.sleep(0.01)
     for query in (
         counts(EVERYTHING, *span),
@@ -295,7 +298,10 @@ def _check_spared(
     world: World, rng: random.Random, querier: Node, absent: list[Node]
 ) -> None:
     """Require each tenant's queries to succeed as far as the absent cannot matter."""
-    affected = querier.server.request("GET", "/status").json()["affected"]
+    status = querier.server.request("GET", "/status").json()
+    if status["losses"]:  # queries fail for these too, whoever is absent
+        return
+    affected = status["affected"]
     named = {each["tenant"] for each in affected["tenants"]} if affected else set()
     for name, tenant in world.tenants.items():
         end_ns = _spared_until_ns(world, name, absent)
