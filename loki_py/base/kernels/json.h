@@ -153,17 +153,21 @@ static inline const u8 *copy_text(const u8 *at, u8 **to) {
     }
 }
 
-static inline const u8 *past_text(const u8 *at) {
+/* Read a string; give up at an escape beyond `end`, where the next line of a column may begin. */
+static inline const u8 *past_text_before(const u8 *at, const u8 *end) {
     at = expect(at, '"');
     if (!at)
         return NULL;
-    for (;; at += 2) {
+    for (; at < end; at += 2) {
         while (!string_stops(at))
             at += STEP;
         at += __builtin_ctz(string_stops(at));
         if (*at != '\\')
             return *at == '"' ? at + 1 : NULL;
     }
+    return NULL;
 }
+
+static inline const u8 *past_text(const u8 *at) { return past_text_before(at, (u8 *)UINTPTR_MAX); }
 
 #endif

@@ -104,7 +104,7 @@ static u8 level_in_json(const struct levels *levels, const u8 *at, const u8 *end
         case '[': lists++; break;
         case ']': lists--; break;
         case '"':
-            at = past_text(text);
+            at = past_text_before(text, end);
             const u8 *value = at && at <= end ? expect(at, ':') : NULL;
             if (!value || lists || objects > levels->json_depth_max)
                 break;
@@ -116,7 +116,9 @@ static u8 level_in_json(const struct levels *levels, const u8 *at, const u8 *end
                 break;
             }
             u8 *to = levels->key;
-            u8 code = copy_text(value, &to) ? level_of_value(levels, levels->key, to) : UNKNOWN;
+            const u8 *behind = past_text_before(value, end);
+            bool is_text = behind && behind <= end && copy_text(value, &to);
+            u8 code = is_text ? level_of_value(levels, levels->key, to) : UNKNOWN;
             if (is_configured && *value == '"' && (code || !levels->is_extended))
                 return code;
             named = named ? named : code;
@@ -180,7 +182,7 @@ static const u8 *letter_in_header(const char *header, const u8 *at, const u8 *en
             || !(wants_digit ? is_digit(*at) : *header == 'L' ? is_capital(*at) : *at == *header))
             return NULL;
         letter = *header == 'L' ? at : letter;
-        while (*header == '9' ? is_digit(at[1]) : *header == ' ' && at[1] == ' ')
+        while (at + 1 < end && (*header == '9' ? is_digit(at[1]) : *header == ' ' && at[1] == ' '))
             at++;
     }
     return letter;

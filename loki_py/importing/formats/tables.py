@@ -65,15 +65,15 @@ def frames_of(
 
 def distinct_names(row: Sequence[str]) -> list[str]:
     """Return the names of a header's columns; an empty or repeated one is numbered."""
-    names: list[str] = []
+    names: dict[str, None] = {}
     for number, cell in enumerate(row, start=1):
         name = cell.replace("\0", "").strip() or f"column_{number}"
         # Polars would take these names for patterns.
         name = f"_{name}" if re.fullmatch(r"(?s)\*|\^.*\$", name) else name
         while name in names:
             name = f"{name}_{number}"
-        names.append(name)
-    return names
+        names[name] = None
+    return list(names)
 
 
 def metadata_of(columns: Columns, *, without: Collection[str]) -> dict[str, pl.Series]:
