@@ -1,6 +1,7 @@
 """Parse selectors, label filters and pipelines."""
 
 from collections.abc import Callable
+from functools import reduce
 
 from loki_py.errors import QueryInvalid
 from loki_py.logql import ast
@@ -19,6 +20,9 @@ from loki_py.logql.patterns import parse_pattern
 from loki_py.logql.regexps import compile_regexp, group_names
 from loki_py.model.labels import NAME_PATTERN
 from loki_py.model.matchers import Matcher, MatchType
+
+CHAIN_MAX = 150
+"""How many operands of one operator form a group; each adds a level to the tree."""
 
 MATCH_TYPES = {match_type.value: match_type for match_type in MatchType}
 _COMPARE_OPS = {op.value: op for op in ast.BinaryOp if op.is_comparison}
@@ -74,13 +78,26 @@ def _filters(cursor: Cursor, precedence: int) -> ast.LabelFilter:
                 cursor.take_if(",")
                 left = ast.AndFilter(left, _filters(cursor, 0))
             elif kind == "and" and precedence <= 2:
-                cursor.take()
-                left = ast.AndFilter(left, _filters(cursor, 3))
+                left = _chain(cursor, left, ast.AndFilter, precedence=3)
             elif kind == "or" and precedence <= 1:
-                cursor.take()
-                left = ast.OrFilter(left, _filters(cursor, 2))
+                left = _chain(cursor, left, ast.OrFilter, precedence=2)
             else:
                 return left
+
+
+def _chain(
+    cursor: Cursor,
+    first: ast.LabelFilter,
+    join: type[ast.AndFilter | ast.OrFilter],
+    *,
+    precedence: int,
+) -> ast.LabelFilter:
+    """Join the operands of a repeated operator; a long list is joined in groups."""
+    operands, operator = [first], cursor.kind
+    while cursor.take_if(operator):
+        operands.append(_filters(cursor, precedence))
+    starts = range(0, len(operands), CHAIN_MAX)
+    return reduce(join, [reduce(join, operands[at : at + CHAIN_MAX]) for at in starts])
 
 
 def _primary(cursor: Cursor) -> ast.LabelFilter:

@@ -1,6 +1,7 @@
 """Query errors: the messages that Loki's clients expect, byte for byte."""
 
 import json
+import re
 from pathlib import Path
 
 import pytest
@@ -15,7 +16,7 @@ from loki_py.logql.parser import (
     parse_selector,
     parse_syntax,
 )
-from loki_py.logql.printer import pretty
+from loki_py.logql.printer import pretty, print_expr
 
 HERE = Path(__file__).parent
 
@@ -99,6 +100,15 @@ def test_outer_error_hides_inner_ones():
     assert error_of(query) == "parse error : unsupported parameter for operation sum(1,"
 
 
+@pytest.mark.parametrize("word", ["or", "and"])
+def test_long_list_of_filters_is_not_nested(word):
+    query = parse('{a="b"} | ' + f" {word} ".join(f"x={n}" for n in range(900)))
+
+    printed = print_expr(query)
+
+    assert re.findall(r"x==(\d+)", printed) == [*map(str, range(900))]
+
+
 def test_query_that_reaches_the_size_limit_is_refused():
     """The limit is exclusive and counts bytes, not characters."""
     query = "#" + "é" * (QUERY_BYTES_MAX // 2)
@@ -114,7 +124,6 @@ def test_query_that_reaches_the_size_limit_is_refused():
         "sum(" * 1_900,
         "rate(" + "(" * 3_900,
         '{a="b"} | ' + "(" * 3_900,
-        '{a="b"} | ' + "x=1 or " * 900 + "x=1",
         '{a="b"} | ' + "x=1," * 900 + "x=1",
         "vector(1)" + " + vector(1)" * 700,
         "sum(" * DEPTH_MAX + 'rate({a="b"}[1m])' + ")" * DEPTH_MAX,

@@ -37,9 +37,10 @@ def keep(stage: ast.Keep, wants: Wants) -> Apply:  # noqa: ARG001
         for name, matching in targets:
             where = matching(frame)
             retained[name] = retained[name] | where if name in retained else where
-        frame.sparse = [
-            cells.without({*cells.names} - {*retained}) for cells in frame.sparse
-        ]
+        for sparse in (frame.sparse, frame.sparse_metadata):
+            sparse[:] = [
+                cells.without({*cells.names} - {*retained}) for cells in sparse
+            ]
         for name in frame.names():
             frame.remove(name, ~retained[name] if name in retained else None)
 

@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterator, Mapping
 import numpy as np
 import polars as pl
 
+from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.logql.exec.frame import (
     DUPLICATE_SUFFIX,
     ERROR,
@@ -39,10 +40,14 @@ def set_cells(frame: Frame, cells: Cells, wants: Wants) -> Mask | None:
     cells = _without_late_duplicates(frame, cells)
     dense = cells.names
     if wants.labels is None:
+        for earlier in frame.sparse:
+            cells = cells.not_in(earlier)
+        dense = cells.names
         used = {*frame.names(), *wants.hints.filters, ERROR, ERROR_DETAILS}
         dense = [
             name for name in dense if name in used or name.endswith(DUPLICATE_SUFFIX)
         ]
+        frame.make_dense(dense)
         if len(dense) < len(cells.names):
             frame.add_sparse(cells.without({*dense}))
     return set_columns(frame, {name: cells.column(name) for name in dense}, wants)
@@ -70,6 +75,7 @@ def set_columns(
     """Store fields as labels; return the rows that pass the filters, None for all."""
     found_here: dict[str, Mask] = {}
     for name, values in columns.items():
+        checkpoint()
         for label, part in by_label(frame, name, values):
             if _is_wanted(label, wants):
                 found = _set_new(frame, label, part)
@@ -139,7 +145,7 @@ def taken_mask(frame: Frame, name: str) -> Mask | None:
     Return None if there is no such row.
     """
     taken = frame.stream_has(name)
-    metadata = frame.metadata.get(name)
+    metadata = frame.metadata_value(name)
     if metadata is not None:
         has = present_in(metadata)
         taken = has if taken is None else taken | has

@@ -240,6 +240,7 @@ def _columns_read(part: TemplatePart, frame: Frame) -> dict[str, pl.Series]:
     names = part.names
     if names is None:
         names = frozenset([*frame.names(), ERROR, ERROR_DETAILS])
+        frame.make_dense(names)
     columns = {name: _label_values(frame, name) for name in sorted(names)}
     if LINE_FUNCTION in part.functions:
         columns[LINE_FUNCTION] = frame.lines

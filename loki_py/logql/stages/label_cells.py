@@ -6,6 +6,7 @@ A column for each name would cost names x rows, and lines may have thousands of 
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
+from itertools import compress
 from typing import TypeAlias
 
 import numpy as np
@@ -13,7 +14,7 @@ import numpy.typing as npt
 import polars as pl
 import pyarrow as pa
 
-from loki_py.base.encoding.string_views import Views
+from loki_py.base.encoding.string_views import Views, as_views, views_of
 
 Mask: TypeAlias = npt.NDArray[np.bool_]
 Numbers: TypeAlias = npt.NDArray[np.uint32]
@@ -42,6 +43,23 @@ class Cells:
     row: Numbers
     views: Views
     buffers: "Sequence[pa.Buffer]"
+
+    @classmethod
+    def of_map(cls, pairs: "pa.MapArray") -> "Cells":
+        """Return the values of a map column that are not empty."""
+        offsets = np.asarray(pairs.offsets)
+        own = slice(offsets[0], offsets[-1])
+        coded, values = pairs.keys[own].dictionary_encode(), as_views(pairs.items[own])
+        name, views = np.asarray(coded.indices).astype(np.uint32), views_of(values)
+        row = np.arange(len(pairs), dtype=np.uint32).repeat(np.diff(offsets))
+        names = coded.dictionary.to_pylist()
+        cells = cls(len(pairs), names, name, row, views, values.buffers()[2:])
+        # Of a name that a row has twice, the first value counts.
+        is_first = np.zeros(len(row), np.bool_)
+        is_first[
+            np.unique(row.astype(np.int64) * len(names) + name, return_index=True)[1]
+        ] = 1
+        return cells.where(is_first & (views[:, 0] > 0))
 
     def __len__(self) -> int:
         return len(self.row)
@@ -99,6 +117,17 @@ class Cells:
         number = np.cumsum(keep, dtype=np.uint32) - np.uint32(1)
         others = [name for name in self.names if name not in names]
         return replace(cells, names=others, name=number.take(cells.name))
+
+    def not_in(self, other: "Cells") -> "Cells":
+        """Return the cells whose row lacks their name in `other`."""
+        if other.numbers.keys().isdisjoint(self.names):
+            return self
+        count = len(other.names)
+        theirs = np.array([other.numbers.get(name, count) for name in self.names])
+        own = self.row.astype(np.int64) * (count + 1) + theirs.take(self.name)
+        taken = other.row.astype(np.int64) * (count + 1) + other.name
+        cells = self.where(~np.isin(own, taken))
+        return cells.without({*compress(cells.names, cells.counts() == 0)})
 
     def filter(self, keep: Mask) -> "Cells":
         """Return the cells of the rows for which `keep` is true, renumbered."""

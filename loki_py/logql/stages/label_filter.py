@@ -5,6 +5,7 @@ from collections.abc import Callable
 import numpy as np
 import polars as pl
 
+from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.logql import ast
 from loki_py.logql.exec.frame import Frame, Mask, present_in, true_in
 from loki_py.logql.stages.addresses import addresses_in
@@ -104,6 +105,7 @@ def value_test(matcher: Matcher) -> Callable[[pl.Series | None, int], Mask]:
         regex = anchored(value)
 
     def test(values: pl.Series | None, count: int) -> Mask:
+        checkpoint()
         if values is None:
             return np.full(count, empty)
         found = true_in(values == value) if regex is None else regex.found_in(values)
@@ -127,6 +129,7 @@ def _numeric_test(
     bound, convert = _bound_of(node)
 
     def test(frame: Frame, rows: Mask) -> Mask:
+        checkpoint()
         values = frame.value(name)
         if values is None:
             return np.zeros_like(rows)

@@ -9,8 +9,9 @@ from typing import TypeAlias
 import numpy as np
 import polars as pl
 
+from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.logql import ast
-from loki_py.logql.exec.frame import Frame, Mask
+from loki_py.logql.exec.frame import Frame, Mask, true_in
 from loki_py.logql.patterns import PatternPart, parse_line_pattern
 from loki_py.logql.shapes import parser_rules
 from loki_py.logql.shapes.automata import Automaton, literal_automaton, regexp_automaton
@@ -18,7 +19,7 @@ from loki_py.logql.shapes.match_rule import samples_of
 from loki_py.logql.shapes.rule import Reading, ShapeRule
 from loki_py.logql.stages.addresses import addresses_in
 from loki_py.logql.stages.fields import pattern_fields
-from loki_py.logql.stages.regex import Regex, contains
+from loki_py.logql.stages.regex import Regex, any_of, contains
 from loki_py.logql.stages.stage import (
     NO_NAMES,
     Apply,
@@ -30,6 +31,12 @@ from loki_py.logql.stages.stage import (
 from loki_py.shapes.texts import Doubts, Shapes
 
 Test: TypeAlias = Callable[[pl.Series], Mask]
+
+LISTED_MIN = 8
+"""From this many terms on, a filter searches for all of them in one pass."""
+
+SHAPED_TERMS_MAX = 16
+"""With more terms, one pass over the lines is faster than many over their shapes."""
 
 _WITHIN_AN_ID = re.compile(r"(?:\(\?i\))?[-.:0-9a-f]*")
 """Nearly every shape has a variable that may hold such a term, so none is tried."""
@@ -46,16 +53,28 @@ def line_filter(stage: ast.LineFilter, wants: Wants) -> Apply:  # noqa: ARG001
 
 def test_of(stage: ast.LineFilter) -> Test:
     """Return a function that finds which lines pass the filter."""
-    tests = [_term_test(stage.op, term) for term in stage.terms]
+    tests = _tests_of(stage)
     negative = stage.op.is_negative
 
     def test(lines: pl.Series) -> Mask:
         found = tests[0](lines)
         for other in tests[1:]:
+            checkpoint()
             found = found | other(lines)
         return ~found if negative else found
 
     return test
+
+
+def _tests_of(stage: ast.LineFilter) -> list[Test]:
+    """Return a test for each term, or one for a whole list of strings or regexes."""
+    values = [term.value for term in stage.terms]
+    if len(values) >= LISTED_MIN and all(t.value and not t.is_ip for t in stage.terms):
+        if stage.op in {ast.LineFilterOp.CONTAINS, ast.LineFilterOp.NOT_CONTAINS}:
+            return [lambda lines: true_in(lines.str.contains_any(values))]
+        if stage.op in {ast.LineFilterOp.REGEXP, ast.LineFilterOp.NOT_REGEXP}:
+            return [regex.found_in for regex in any_of(values)]
+    return [_term_test(stage.op, term) for term in stage.terms]
 
 
 def _term_test(op: ast.LineFilterOp, term: ast.LineTerm) -> Test:
@@ -75,6 +94,8 @@ def _term_test(op: ast.LineFilterOp, term: ast.LineTerm) -> Test:
 
 
 def on_shapes(stage: ast.LineFilter, wants: Wants) -> ShapeRule | None:  # noqa: ARG001
+    if len(stage.terms) > SHAPED_TERMS_MAX:
+        return None
     tests = [_shape_test(stage.op, term) for term in stage.terms]
 
     def read(shapes: Shapes, _: Sequence[str]) -> Reading:

@@ -7,6 +7,7 @@ from itertools import takewhile
 import numpy as np
 import polars as pl
 
+from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.logql import ast
 from loki_py.logql.exec.frame import (
     ERROR,
@@ -99,6 +100,7 @@ class Pipeline:
         for place, stage in enumerate(self._stages):
             if len(frame) == 0:
                 break
+            checkpoint()
             if place in rules:
                 _apply_rule(rules[place], place, frame, batch)
             else:
@@ -114,6 +116,7 @@ class Pipeline:
         lines, rows = pl.Series(batch.line), None
         tests = [test for found, test in self._line_tests if found != batch.found]
         for test in tests:
+            checkpoint()
             keep = test(lines)
             if not keep.all():
                 rows = np.flatnonzero(keep) if rows is None else rows[keep]

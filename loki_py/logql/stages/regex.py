@@ -5,13 +5,21 @@ the same there as in RE2. All other patterns run in RE2 itself.
 """
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from typing import TypeVar
 
+import numpy as np
 import polars as pl
 import pyarrow.compute as pc
 
+from loki_py.base.runtime.pace import Pace
 from loki_py.logql.exec.frame import Mask, or_empty, true_in
+from loki_py.logql.regexps import group_names, weight_of
+from loki_py.logql.stages.open_ends import trimmed
+from loki_py.model.batch import joined_arrays
+
+T = TypeVar("T")
 
 # The tokens that mean the same in RE2 and, once translated, in Rust's engine.
 # Everything else, such as \pN, \Q…\E, \C, nested classes or set operations in
@@ -39,14 +47,9 @@ _GROUP = re.compile(
 )
 """Matches the start of a capturing group, and constructs in which `(` is literal."""
 
-_ANY_AT_EDGES = re.compile(
-    r"(?P<flags>(?:\(\?[ims]+\))?)(?:\.\*\??)?(?P<rest>(?:\\.|[^\\])*?)(?:\.\*\??)?",
-    re.DOTALL,
-)
-"""Matches a pattern and separates its leading and trailing `.*` from the rest.
-
-They do not change a search's result, but keep the engine from skipping ahead.
-"""
+FIRST_STEP_WORK = 25_000_000
+"""The most bytes times weight of the pattern that is searched before the speed is
+known. At worst that takes a quarter of a second."""
 
 _PERL = {
     "d": "0-9",
@@ -99,10 +102,28 @@ class Regex:
     def __init__(self, pattern: str) -> None:
         self.pattern = pattern
         self._rust = rust_pattern(pattern)
-        self._trimmed = self._rust and _without_any_at_edges(self._rust)
+        tokens = tokens_of(pattern)
+        self._trimmed = rust_pattern(trimmed(tokens).pattern) if tokens else self._rust
+        self._pace = Pace(FIRST_STEP_WORK // max(weight_of(pattern), 1))
 
     def found_in(self, values: pl.Series) -> Mask:
         """Return a mask of the values that contain a match; false for null."""
+        return joined_arrays(self._in_steps(values, self._found_in))
+
+    def groups_of(self, values: pl.Series, names: Sequence[str]) -> list[pl.Series]:
+        """Return these groups of each value's first match; "" where unmatched."""
+        first, *more = self._in_steps(values, lambda part: self._groups_of(part, names))
+        return [*map(pl.concat, zip(first, *more, strict=True))] if more else first
+
+    def _in_steps(self, values: pl.Series, work: Callable[[pl.Series], T]) -> list[T]:
+        """Work on slices of the values, so that a query can be stopped in between."""
+        size_bytes = int(values.estimated_size())
+        if size_bytes <= self._pace.amount or len(values) < 2:
+            return [work(values)]
+        ends = values.str.len_bytes().fill_null(0).to_numpy().cumsum(dtype=np.int64)
+        return [work(values[rows]) for rows in self._pace.slices(ends)]
+
+    def _found_in(self, values: pl.Series) -> Mask:
         if self._trimmed is not None:
             try:
                 found = values.str.contains(self._trimmed, strict=True)
@@ -114,8 +135,7 @@ class Regex:
         matched = pc.match_substring_regex(values.to_arrow(), self.pattern)
         return true_in(pl.Series(matched))
 
-    def groups_of(self, values: pl.Series, names: Sequence[str]) -> list[pl.Series]:
-        """Return these groups of each value's first match; "" where unmatched."""
+    def _groups_of(self, values: pl.Series, names: Sequence[str]) -> list[pl.Series]:
         if self._rust is not None:
             pattern = _capturing_only(self._rust, names)
             with suppress(pl.exceptions.ComputeError):
@@ -124,11 +144,6 @@ class Regex:
         pattern = _capturing_only(self.pattern, names)
         groups = pc.extract_regex(values.to_arrow(), pattern)
         return [or_empty(pl.Series(groups.field(name))) for name in names]
-
-
-def _without_any_at_edges(pattern: str) -> str:
-    parts = _ANY_AT_EDGES.fullmatch(pattern)
-    return pattern if parts is None else parts["flags"] + parts["rest"]
 
 
 def _capturing_only(pattern: str, names: Sequence[str]) -> str:
@@ -145,7 +160,20 @@ def _capturing_only(pattern: str, names: Sequence[str]) -> str:
 
 def anchored(pattern: str) -> Regex:
     """Return the regex of a label matcher: anchored, and `.` also matches newlines."""
-    return Regex(f"(?s)^(?:{pattern})$")
+    tokens, start, end = tokens_of(pattern), "^", "$"
+    # A flag could keep `.*` from matching newlines.
+    if tokens and not any(kind == "group" and "-" in text for kind, text in tokens):
+        _, is_open_left, is_open_right = trimmed(tokens)
+        start, end = start * (not is_open_left), end * (not is_open_right)
+    return Regex(f"(?s){start}(?:{pattern}){end}")
+
+
+def any_of(patterns: Sequence[str]) -> list[Regex]:
+    """Return few regexes, of which one finds a match if one of the patterns does."""
+    is_plain = all(tokens_of(each) and not group_names(each) for each in patterns)
+    if len(patterns) > 1 and is_plain:
+        return [Regex("|".join(f"(?:{each})" for each in patterns))]
+    return [*map(Regex, patterns)]
 
 
 def contains(values: pl.Series, needle: str) -> Mask:

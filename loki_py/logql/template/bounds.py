@@ -24,6 +24,10 @@ LABELS_BYTES_MAX = 256 * 1024 * 1024
 Repeated stages can copy each line many times.
 """
 
+COLUMNS_MIN, CELLS_MAX = 256, 1 << 18
+"""A batch of lines with more than COLUMNS_MIN label columns has at most CELLS_MAX cells
+in them, whether or not these hold values."""
+
 
 class TemplatesTooLarge(LimitExceeded):
     """Template or parser output exceeds its memory limit; fewer lines may fit."""
@@ -78,4 +82,13 @@ def check_labels(size: int, *, lines: int) -> None:
         raise TemplatesTooLarge(
             f"parsers extract {size} bytes of labels from {lines} lines, which is more "
             f"than {LABELS_BYTES_MAX} at once; consider fewer stages or a lower limit"
+        )
+
+
+def check_columns(count: int, *, lines: int) -> None:
+    """Raise TemplatesTooLarge if fewer lines at once should get so many columns."""
+    if count > COLUMNS_MIN and lines > 1 and count * lines > CELLS_MAX:
+        raise TemplatesTooLarge(
+            f"{lines} lines have {count} labels that are read by name, which is "
+            f"more than {CELLS_MAX} values at once; consider fewer stages"
         )
