@@ -4,7 +4,7 @@ The detected-fields and insights APIs both summarize such a table. The parsers a
 LogQL's own, so a field has the name and value that a filter will see.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Literal, TypeAlias
 
 import polars as pl
@@ -12,6 +12,7 @@ import polars as pl
 from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.logql import ast
 from loki_py.logql.exec.frame import Frame, Mask, Rows
+from loki_py.logql.stages.label_cells import Cells
 from loki_py.logql.stages.registry import compile_stage
 from loki_py.logql.stages.stage import Wants
 
@@ -39,11 +40,25 @@ def parsed_by(parser: str, frame: Frame, rows: Mask) -> Frame:
 
 def parsed_fields(frame: Frame, parser: str = "") -> Iterator[pl.DataFrame]:
     """Yield the parsed labels of a frame, without errors, as parts of the table."""
-    for name, values in frame.columns.items():
-        yield fields_table(frame.row, name, values, "parsed", parser)
-    for cells in frame.sparse:
+    return _fields_of(frame.row, frame.columns, frame.sparse, "parsed", parser)
+
+
+def metadata_fields(frame: Frame) -> Iterator[pl.DataFrame]:
+    return _fields_of(frame.row, frame.metadata, frame.sparse_metadata, "metadata")
+
+
+def _fields_of(
+    row: Rows,
+    columns: Mapping[str, pl.Series],
+    sparse: Sequence[Cells],
+    source: Source,
+    parser: str = "",
+) -> Iterator[pl.DataFrame]:
+    for name, values in columns.items():
+        yield fields_table(row, name, values, source, parser)
+    for cells in sparse:
         names = pl.Series(cells.names, dtype=pl.String)[pl.Series(cells.name)]
-        yield fields_table(frame.row[cells.row], names, cells.values, "parsed", parser)
+        yield fields_table(row[cells.row], names, cells.values, source, parser)
 
 
 def fields_table(

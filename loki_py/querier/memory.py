@@ -158,12 +158,14 @@ class Reservation:
         memory: the budget that it is charged to; None for no limit.
         bytes_min: stays reserved even while the query uses less.
         taken: the bytes reserved now.
+        peak_bytes: the most that its parts have needed at once.
     """
 
     memory: QueryMemory | None = None
     tenant: str = ""
     bytes_min: int = 0
     taken: int = 0
+    peak_bytes: int = 0
     is_released: bool = False
     _parts: dict[object, int] = field(default_factory=dict)
     _size_bytes: int = 0
@@ -182,6 +184,7 @@ class Reservation:
             if self.memory is not None and not self.memory.resize(self, total):
                 return False
             self._size_bytes, self._parts[part] = total, size_bytes
+            self.peak_bytes = max(self.peak_bytes, total)
             if not size_bytes:
                 del self._parts[part]
             return True

@@ -4,7 +4,7 @@ Each line gets the parser that fits it, so JSON and logfmt services can be in on
 """
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -16,26 +16,31 @@ from loki_py.analysis.patterns.counts import Counts
 from loki_py.base.time_units import NS_PER_S
 from loki_py.logql import ast
 from loki_py.logql.exec.frame import Frame, Mask, true_in
-from loki_py.logql.exec.portions import in_portions
+from loki_py.logql.exec.portions import in_portions, parsed_rows_of
+from loki_py.logql.exec.series import stream_labels
 from loki_py.logql.exec.stream_table import StreamTable
 from loki_py.logql.field_table import (
     JSON,
     LOGFMT,
     SCHEMA,
     fields_table,
+    metadata_fields,
     parsed_by,
     parsed_fields,
 )
 from loki_py.logql.stages.conversions import durations_ns_of, sizes_of
 from loki_py.logql.stages.pipeline import Pipeline, hints_of
 from loki_py.logql.stages.stage import Wants
-from loki_py.model.batch import joined
+from loki_py.model.batch import EntryBatch, joined
+from loki_py.model.label_maps import map_of_labels
 from loki_py.model.levels import DETECTED_LEVEL
 
 EXAMPLE_CHARS_MAX = 2_000
 SERVICES_MAX = 5
 EXACT_MAX = 2.0**53
 """Numbers of this size or larger count as identifiers, as a float would round them."""
+
+_CELL_COLUMNS = 8
 
 _WEIGHT_STEPS = 2**20
 """Weights are rounded to multiples of 1 / _WEIGHT_STEPS, so that their sums do not
@@ -87,10 +92,7 @@ class Sample:
 
     @property
     def size_bytes(self) -> int:
-        views_bytes = 16 * self.cells.height * self.cells.width
-        return (
-            int(self.lines.estimated_size() + self.cells.estimated_size()) + views_bytes
-        )
+        return _size_bytes_of(self.lines, self.cells)
 
     @property
     def is_sampled(self) -> bool:
@@ -105,18 +107,32 @@ def sample_of(
     end_ns: int,
     shares: tuple[float, float],
     counts: Counts | None = None,
+    reserve: Callable[[int], None] = lambda _: None,
 ) -> Sample:
-    """Run the query's stages and the parsers on the drawn rows."""
+    """Run the query's stages and the parsers on the drawn rows.
+
+    Args:
+        reserve: gets the size that the sample will have, as that becomes known.
+    """
     texts, cells = [pl.DataFrame(schema=_LINES)], [pl.DataFrame(schema=SCHEMA)]
     if drawn:
         batch = joined([each.rows for each in drawn])
         hints = hints_of(query.stages, grouping=None)
         whole = Pipeline(query.stages, Wants(labels=None, line=True, hints=hints))
         table = StreamTable(batch.streams)
-        for start, frame in in_portions(batch, lambda part: whole.run(part, table)):
-            frame.row = frame.row + start
-            texts.append(pl.DataFrame([frame.row, frame.lines], _LINES, orient="col"))
-            cells += _cells_of(frame)
+        size_bytes = 0
+
+        def parsed(part: EntryBatch) -> tuple[Frame, list[pl.DataFrame]]:
+            return (frame := whole.run(part, table)), [*_cells_of(frame)]
+
+        rows_max = parsed_rows_of(batch)
+        for start, (frame, tables) in in_portions(batch, parsed, rows_max=rows_max):
+            row = frame.row + start
+            texts.append(pl.DataFrame([row, frame.lines], _LINES, orient="col"))
+            own = pl.concat([cells[0], *tables])
+            cells.append(own.with_columns(pl.col("row") + start))
+            size_bytes += _size_bytes_of(texts[-1], own)
+            reserve(size_bytes)
     lines = pl.concat([pl.DataFrame(schema=_DRAWN), *map(_table_of, drawn)])
     lines = lines.with_columns(row=pl.int_range(pl.len()))
     lines = lines.join(pl.concat(texts), "row", "left", maintain_order="left")
@@ -141,6 +157,11 @@ def example_of(lines: pl.DataFrame) -> str:
     return str(lines["line"][0][:EXAMPLE_CHARS_MAX])
 
 
+def _size_bytes_of(lines: pl.DataFrame, cells: pl.DataFrame) -> int:
+    views_bytes = 16 * cells.height * _CELL_COLUMNS
+    return int(lines.estimated_size() + cells.estimated_size()) + views_bytes
+
+
 def _table_of(drawn: Drawn) -> pl.DataFrame:
     weight = np.round(drawn.weight * _WEIGHT_STEPS) / _WEIGHT_STEPS
     is_error = np.full(len(weight), drawn.is_error)
@@ -152,11 +173,11 @@ def _table_of(drawn: Drawn) -> pl.DataFrame:
 def _cells_of(frame: Frame) -> Iterator[pl.DataFrame]:
     """Yield a frame's fields in order of precedence, in case their names clash."""
     yield from parsed_fields(frame)
-    for name, values in frame.metadata.items():
-        yield fields_table(frame.row, name, values, "metadata")
-    for name in frame.table.names():
-        if (labels := frame.stream_value(name)) is not None:
-            yield fields_table(frame.row, name, labels, "label")
+    yield from metadata_fields(frame)
+    labels, index = stream_labels(frame)
+    pairs = map_of_labels(labels, index)
+    row = frame.row.repeat(np.diff(pairs.offsets.to_numpy()))
+    yield fields_table(row, pl.Series(pairs.keys), pl.Series(pairs.items), "label")
     is_json = true_in(frame.lines.str.contains(_IS_JSON))
     is_logfmt = true_in(frame.lines.str.contains(_IS_LOGFMT)) & ~is_json
     is_logfmt[is_logfmt] = ~_is_prose(frame.lines.filter(is_logfmt))

@@ -144,22 +144,27 @@ class InsightQuerier:
     async def _analyze(
         self,
         analysis: Analysis,
-        makers: Sequence[Callable[[], Sample]],
+        makers: Sequence[Callable[..., Sample]],
         context: QueryContext,
     ) -> tuple[Insight, list[LeafOutcome]]:
         """Parse and analyze the samples within the memory budget of queries."""
+
+        def reserve(part: object, size_bytes: int) -> None:
+            context.memory.set(part, ANALYSIS_COPIES * size_bytes)
 
         def work() -> Insight:
             samples = []
             for make in makers:
                 context.checkpoint()
-                samples.append(make())
-                context.memory.set(make, ANALYSIS_COPIES * samples[-1].size_bytes)
+                samples.append(make(reserve=partial(reserve, make)))
+                reserve(make, samples[-1].size_bytes)
             return Insight(analysis(*samples), samples)
 
         return await self.executor.call(work, tenant=context.tenant), []
 
-    async def _draw(self, scans: Scans, request: SampleRequest) -> Callable[[], Sample]:
+    async def _draw(
+        self, scans: Scans, request: SampleRequest
+    ) -> Callable[..., Sample]:
         """Read the rows of a sample, and return the function that parses them."""
         query, scan = self._checked(scans.tenant, request)
         reservoir = Reservoir(query, request.size)
@@ -167,9 +172,15 @@ class InsightQuerier:
         if scan is not None:
             reservoir, counts = await _filled(scans, request, query, scan)
         drawn = await self.executor.call(reservoir.finish, tenant=scans.tenant)
-        times = {"start_ns": request.start_ns, "end_ns": request.end_ns}
-        shares = reservoir.others.share, reservoir.errors.share
-        return partial(sample_of, query, drawn, shares=shares, counts=counts, **times)
+        return partial(
+            sample_of,
+            query,
+            drawn,
+            start_ns=request.start_ns,
+            end_ns=request.end_ns,
+            shares=(reservoir.others.share, reservoir.errors.share),
+            counts=counts,
+        )
 
     def _checked(
         self, tenant: str, request: SampleRequest

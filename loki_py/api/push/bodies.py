@@ -6,7 +6,7 @@ from typing import Any
 
 from loki_py.api.http.bodies import BodyReservation, BytesInFlight
 from loki_py.api.push.large_bodies import LargeBodies
-from loki_py.base.encoding.expansion import ExpansionTooLarge
+from loki_py.base.encoding.expansion import ENTRY_BYTES, ExpansionTooLarge
 from loki_py.distributor.group_work import TooLargeForGroup
 from loki_py.distributor.rate_limits import BodyKey
 from loki_py.errors import BodyTooLarge
@@ -145,5 +145,5 @@ class PushBody:
             batch = await self.decoded_separately()
         else:
             batch = self.decoder.decode_all([plain._replace(reserve=self._add)]).batch
-        self.reserve(batch.held_bytes)
+        self.reserve(batch.held_bytes + ENTRY_BYTES * len(batch))
         return batch

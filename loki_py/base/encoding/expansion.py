@@ -12,6 +12,9 @@ STEP_BYTES = 1 << 20
 OBJECT_BYTES = 64
 """A low estimate of the memory that a message or a value takes as a Python object."""
 
+ENTRY_BYTES = 96
+"""The memory that validating, routing and storing an entry takes, beside its text."""
+
 LABEL_SET_BYTES = 1_536
 """The memory that a new stream of a push takes, apart from its labels."""
 

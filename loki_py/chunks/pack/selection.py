@@ -18,6 +18,9 @@ from loki_py.model.runs import StreamRuns, run_starts
 PART_ROW_GROUPS_MAX = 32
 """The maximum number of row groups in each result of `PackSelection.split`."""
 
+LINE_BYTES_MIN = 64
+"""For `split`, a line counts as at least this long, since each row takes memory too."""
+
 _FIRST_NS, _LAST_NS = -(1 << 63), (1 << 63) - 1
 
 
@@ -233,6 +236,8 @@ class PackSelection:
         # with short lines may still be large because of its metadata.
         least = -(-line_bytes_max // PART_ROW_GROUPS_MAX)
         sizes = np.maximum(self.footer.line_bytes[self.row_groups], least)
+        rows = self.footer.parquet.rows[self.row_groups]
+        sizes = np.maximum(sizes, LINE_BYTES_MIN * rows)
         if sizes.sum() <= line_bytes_max:
             return [self] if self else []
         part = (np.cumsum(sizes) - sizes) // line_bytes_max

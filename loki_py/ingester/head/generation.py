@@ -26,6 +26,9 @@ RECORD_RATIO_MAX = 2
 That bounds the WAL, and the memory of staged pushes, if most metadata values are null.
 """
 
+ROW_BYTES_MIN = 96
+"""An entry counts as at least this. Sorting it for a cut takes about as much."""
+
 _OFFSET_BYTES = 8
 
 
@@ -34,7 +37,8 @@ def _size_of(group: GroupBatch) -> int:
     shape = group.rows.shape
     logged_bytes = sum(map(len, encode_group(group)))
     offsets_bytes = _OFFSET_BYTES * shape.rows * len(shape.names)
-    return max(logged_bytes - offsets_bytes, logged_bytes // RECORD_RATIO_MAX)
+    least_bytes = max(logged_bytes // RECORD_RATIO_MAX, ROW_BYTES_MIN * shape.rows)
+    return max(logged_bytes - offsets_bytes, least_bytes)
 
 
 @dataclass(slots=True)

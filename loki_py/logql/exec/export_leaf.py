@@ -79,15 +79,10 @@ class ExportEvaluator:
     def map(self, batch: EntryBatch) -> "list[pa.RecordBatch]":
         """Return the rows that survive; thread-safe."""
         table = self._tables.of(batch.streams)
-        frames = (
-            frame
-            for start in range(0, len(batch), BATCH_ROWS_MAX)
-            for _, frame in in_portions(
-                batch.slice(start, min(start + BATCH_ROWS_MAX, len(batch))),
-                lambda part: self._pipeline.run(part, table),
-            )
+        frames = in_portions(
+            batch, lambda part: self._pipeline.run(part, table), rows_max=BATCH_ROWS_MAX
         )
-        return [self._batch_of(frame) for frame in frames if len(frame)]
+        return [self._batch_of(frame) for _, frame in frames if len(frame)]
 
     def add(self, partial: "list[pa.RecordBatch]") -> None:
         for batch in partial:
@@ -129,7 +124,7 @@ def _other_labels_of(frame: Frame) -> "pa.MapArray":
     for columns in (frame.metadata, frame.columns, errors):
         texts = {n: _texts_of(each) for n, each in columns.items() if each is not None}
         parts += pairs_of_columns(texts)
-    for cells in frame.sparse:
+    for cells in (*frame.sparse_metadata, *frame.sparse):
         names = pa.array(cells.names, _TEXT).take(pa.array(cells.name))
         parts.append(Pairs(cells.row.astype(np.int64), names, _texts_of(cells.values)))
     return map_of_pairs(parts, len(frame))

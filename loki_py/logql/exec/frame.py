@@ -1,15 +1,15 @@
 """Frames: the columnar form of a batch's rows while a pipeline processes them."""
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from copy import copy
+from itertools import chain
 from typing import TypeAlias
 
 import numpy as np
 import numpy.typing as npt
 import polars as pl
-import pyarrow as pa
-import pyarrow.compute as pc
 
+from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.logql.exec.stream_table import StreamTable
 from loki_py.logql.stages.label_cells import Cells
 from loki_py.logql.template import bounds
@@ -42,6 +42,7 @@ class Frame:
         line: the current lines; None if nothing reads them.
         columns, sparse: the parsed labels. The names in `sparse` occur nowhere else in
             the frame. A sparse label moves to `columns` when it is accessed by name.
+        metadata, sparse_metadata: the same for structured metadata.
         made: the bytes of template output for all rows, by target label; output for
             the line is under LINE.
         labels_bytes: an upper bound on the size of parsed labels: columns may share
@@ -60,6 +61,7 @@ class Frame:
         "removed",
         "row",
         "sparse",
+        "sparse_metadata",
         "stream",
         "table",
         "timestamp_ns",
@@ -82,6 +84,7 @@ class Frame:
         self.metadata: dict[str, pl.Series] = {}
         self.columns: dict[str, pl.Series] = {}
         self.sparse: list[Cells] = []
+        self.sparse_metadata: list[Cells] = []
         self.removed: dict[str, Mask] = {}
         self.error: pl.Series | None = None
         self.error_details: pl.Series | None = None
@@ -98,21 +101,28 @@ class Frame:
         assert self.line is not None
         return self.line
 
-    @property
-    def parsed(self) -> dict[str, pl.Series]:
-        """All parsed labels as dense columns; their size is names x rows."""
-        for cells in self.sparse:
-            self.columns |= {name: cells.column(name) for name in cells.names}
-        self.sparse = []
-        return self.columns
-
     def parsed_value(self, name: str) -> pl.Series | None:
         """Return the parsed label per row, null where missing; None if all lack it."""
-        for index, cells in enumerate(self.sparse):
-            if name in cells.numbers:
-                self.columns[name] = cells.column(name)
-                self.sparse[index] = cells.without({name})
+        _make_dense(self.sparse, self.columns, (name,))
         return self.columns.get(name)
+
+    def metadata_value(self, name: str) -> pl.Series | None:
+        """Like `parsed_value`, for structured metadata."""
+        _make_dense(self.sparse_metadata, self.metadata, (name,))
+        return self.metadata.get(name)
+
+    def make_dense(self, names: Collection[str]) -> None:
+        """Prepare for access to many labels by name, which the query does not name.
+
+        Raises: TemplatesTooLarge if they need too many columns for so many rows.
+        """
+        bounds.check_columns(len(names), lines=len(self))
+        _make_dense(self.sparse, self.columns, names)
+        _make_dense(self.sparse_metadata, self.metadata, names)
+
+    def drop_labels(self) -> None:
+        """Free all but the stream labels."""
+        self.metadata, self.columns, self.sparse, self.sparse_metadata = {}, {}, [], []
 
     def value(self, name: str) -> pl.Series | None:
         """Return the label per row, null where missing; None if no row has it.
@@ -123,7 +133,7 @@ class Frame:
 
     def labelled(self, name: str) -> pl.Series | None:
         """Return the label per row like `value`, but ignore the `error` column."""
-        found = _coalesced(self.parsed_value(name), self.metadata.get(name))
+        found = _coalesced(self.parsed_value(name), self.metadata_value(name))
         return _coalesced(found, self.stream_value(name))
 
     def stream_value(self, name: str) -> pl.Series | None:
@@ -150,12 +160,9 @@ class Frame:
 
     def names(self) -> list[str]:
         """Return every label name that some row may have, except error labels."""
-        sparse = [name for cells in self.sparse for name in cells.names]
-        return self.dense_names() + sparse
-
-    def dense_names(self) -> list[str]:
-        """Return `names()` without the names in `sparse`."""
-        return list(dict.fromkeys([*self.table.names(), *self.metadata, *self.columns]))
+        sparse = (cells.names for cells in (*self.sparse, *self.sparse_metadata))
+        dense = self.table.names(), self.metadata, self.columns
+        return list(dict.fromkeys(chain(*dense, *sparse)))
 
     def set_parsed(
         self, name: str, values: pl.Series, where: Mask | None = None
@@ -167,7 +174,7 @@ class Frame:
         if where is not None:
             values = with_nulls(values, ~where)
         old = self.parsed_value(name)
-        below = self.metadata.get(name)
+        below = self.metadata_value(name)
         if below is not None:
             self.metadata[name] = with_nulls(below, present_in(values))
         self.columns[name] = values = values if old is None else _over(values, old)
@@ -205,6 +212,7 @@ class Frame:
         if name == ERROR_DETAILS and self.error_details is not None:
             self.error_details = with_nulls(self.error_details, mask)
         self.parsed_value(name)
+        self.metadata_value(name)
         for columns in (self.columns, self.metadata):
             if name in columns:
                 columns[name] = with_nulls(columns[name], mask)
@@ -229,7 +237,14 @@ class Frame:
     def copy(self) -> "Frame":
         """Return an equal frame that can be changed independently."""
         clone = copy(self)
-        for name in ("metadata", "columns", "sparse", "removed", "made"):
+        for name in (
+            "metadata",
+            "columns",
+            "sparse",
+            "sparse_metadata",
+            "removed",
+            "made",
+        ):
             setattr(clone, name, copy(getattr(self, name)))
         return clone
 
@@ -260,6 +275,7 @@ class Frame:
         if self.line is not None:
             self.line = self.line.filter(mask)
         self.sparse = [cells.filter(keep) for cells in self.sparse]
+        self.sparse_metadata = [cells.filter(keep) for cells in self.sparse_metadata]
         for columns in (self.metadata, self.columns):
             for name, values in columns.items():
                 columns[name] = values.filter(mask)
@@ -270,6 +286,17 @@ class Frame:
             self.error = self.error.filter(mask)
         if self.error_details is not None:
             self.error_details = self.error_details.filter(mask)
+
+
+def _make_dense(
+    sparse: list[Cells], columns: dict[str, pl.Series], names: Collection[str]
+) -> None:
+    for index, cells in enumerate(sparse):
+        if found := [name for name in names if name in cells.numbers]:
+            for name in found:
+                checkpoint()
+                columns[name] = cells.column(name)
+            sparse[index] = cells.without({*found})
 
 
 NULL = pl.Series([None], dtype=pl.String)
@@ -340,13 +367,7 @@ def frame_of(
         timestamp_ns=batch.timestamp_ns if rows is None else batch.timestamp_ns[rows],
         line=lines,
     )
-    at = None if rows is None else pl.Series(rows.astype(np.uint32))
-    for name, column in _metadata_columns(batch, metadata_wanted):
-        values = pl.Series(column)
-        if at is not None:
-            values = values[at]
-        if has_empty(column):
-            values = with_nulls(values, true_in(values == EMPTY))
+    for name, values in _metadata_columns(batch, frame, metadata_wanted):
         taken = frame.stream_has(name)
         if taken is None or not taken.any():
             _add_metadata(frame, name, values, metadata_wanted)
@@ -377,16 +398,26 @@ def metadata_sources(exposed: frozenset[str]) -> frozenset[str]:
 
 
 def _metadata_columns(
-    batch: EntryBatch, wanted: frozenset[str] | None
-) -> Iterator[tuple[str, "pa.LargeStringArray"]]:
+    batch: EntryBatch, frame: Frame, wanted: frozenset[str] | None
+) -> Iterator[tuple[str, pl.Series]]:
+    """Yield the frame's rows of the wanted metadata; some may stay in it as cells."""
     sources = None if wanted is None else metadata_sources(wanted)
+    is_whole = len(frame) == len(batch)
+    at = None if is_whole else pl.Series(frame.row.astype(np.uint32))
     for name, column in batch.metadata.items():
         if sources is None or name in sources:
-            yield name, column
-    rest = batch.metadata_rest
-    if rest is None:
+            values = pl.Series(column) if at is None else pl.Series(column)[at]
+            is_empty = true_in(values == EMPTY) if has_empty(column) else None
+            yield name, values if is_empty is None else with_nulls(values, is_empty)
+    if (rest := batch.metadata_rest) is None or sources == frozenset():
         return
-    names = set(pc.unique(rest.keys).to_pylist())
-    for name in sorted(names if sources is None else names & sources):
-        values = pc.map_lookup(rest, pa.scalar(name, pa.large_string()), "first")
-        yield name, values.cast(pa.large_string())
+    cells = Cells.of_map(rest if is_whole else rest.take(frame.row))
+    if sources is None:
+        taken = {*frame.table.names(), *batch.metadata, ERROR, ERROR_DETAILS}
+        dense = [n for n in cells.names if n in taken or n.endswith(DUPLICATE_SUFFIX)]
+        bounds.check_columns(len(dense), lines=len(frame))
+        frame.sparse_metadata = [cells.without({*dense})]
+    else:
+        dense = [name for name in cells.names if name in sources]
+    for name in sorted(dense):
+        yield name, cells.column(name)

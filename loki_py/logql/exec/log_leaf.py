@@ -1,8 +1,9 @@
 """Log queries: the newest (or oldest) surviving entries, up to a limit."""
 
+import functools
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import NamedTuple
+from typing import NamedTuple, TypeAlias
 
 import numpy as np
 import numpy.typing as npt
@@ -11,7 +12,6 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from loki_py.base.encoding import string_views as views
-from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.logql import ast
 from loki_py.logql.exec.frame import Frame, Mask, Rows
 from loki_py.logql.exec.label_keys import (
@@ -21,7 +21,7 @@ from loki_py.logql.exec.label_keys import (
     numbered,
     ranks_of,
 )
-from loki_py.logql.exec.portions import in_portions
+from loki_py.logql.exec.portions import in_portions, parsed_rows_of
 from loki_py.logql.exec.series import (
     all_labels,
     metadata_labels,
@@ -57,8 +57,14 @@ _SLACK = 8
 _STREAMS_UNUSED_MAX = 16
 """The stream count up to which removing unused streams costs more than it saves."""
 
+_PARSED_COPIES = 6
+"""With all their fields, returned lines take this many times their size."""
+
 _FRAME_ROWS_MAX = 10_000
 """The maximum number of result rows that go through the whole pipeline at once."""
+
+LabelSets: TypeAlias = tuple[Sequence[Labels], Rows]
+"""Distinct label sets, and each row's index in them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,7 +125,7 @@ class LogEvaluator:
         self._held: list[EntryBatch] = []
         self._rows = _NO_ROWS
         self._held_rows = 0
-        self._held_bytes = 0
+        self._held_bytes = self._line_bytes = 0
         self._cutoff_ns: int | None = None
         self.rows_matched = 0
         self.keeps_all = self._filtering.is_empty
@@ -150,13 +156,16 @@ class LogEvaluator:
         self._held.append(partial.rows)
         self._held_rows += len(partial.rows)
         self._held_bytes += partial.rows.held_bytes
+        self._line_bytes += partial.rows.total_line_bytes()
         if self._held_rows > self.limit * _SLACK:
             self._trim_to_limit()
 
     @property
     def held_bytes(self) -> int:
-        """Twice the bytes of the buffered rows, because the result copies them."""
-        return 2 * self._held_bytes
+        """The bytes of the buffered rows, and of the result that they will give."""
+        copies = _PARSED_COPIES if self._whole.extracts_all else 1
+        returned = min(self.limit / (self._held_rows or 1), 1)
+        return int(2 * self._held_bytes + copies * returned * self._line_bytes)
 
     def bytes_of(self, partial: LogPartial) -> int:
         """Return the memory size of a partial result, in bytes."""
@@ -213,22 +222,33 @@ class LogEvaluator:
             return Streams([], np.zeros(1, np.int64), none, _NO_ROWS.line, categories)
         table = StreamTable(batch.streams)
         table.names()  # the result needs them, and no absent label is then looked up
-        frames = []
+        frames, label_sets, categorized = [], [], []
         budget = OutputBudget(len(batch))
         labels_bytes = 0
-        for start in range(0, len(batch), _FRAME_ROWS_MAX):
-            checkpoint()
-            part = batch.slice(start, min(start + _FRAME_ROWS_MAX, len(batch)))
-            frame = self._whole.run(part, table)
+        distinct = stream_labels if self._categorize else all_labels
+        run = functools.partial(self._whole.run, table=table)
+        rows_max = _FRAME_ROWS_MAX
+        if self._whole.extracts_all:
+            rows_max = min(rows_max, parsed_rows_of(batch))
+        for _, frame in in_portions(batch, run, rows_max=rows_max):
             budget.add(frame.output_bytes_except())
             labels_bytes += frame.count_labels()
             check_labels(labels_bytes, lines=budget.lines)
+            label_sets.append(distinct(frame))
+            if self._categorize:
+                categorized.append(categorized_labels(frame))
+            frame.drop_labels()
             frames.append(frame)
-        return self._streams_of(frames, batch)
+        return self._streams_of(frames, label_sets, categorized, batch)
 
-    def _streams_of(self, frames: Sequence[Frame], batch: EntryBatch) -> Streams:
-        distinct = stream_labels if self._categorize else all_labels
-        labels, index = _merged([distinct(frame) for frame in frames])
+    def _streams_of(
+        self,
+        frames: Sequence[Frame],
+        label_sets: Sequence[LabelSets],
+        categorized: Sequence[tuple[LabelSets, LabelSets]],
+        batch: EntryBatch,
+    ) -> Streams:
+        labels, index = _merged(label_sets)
         times = joined_arrays([frame.timestamp_ns for frame in frames])
         order = self._query_order(frames, times, labels, index)
         if self._interval_ns:
@@ -245,7 +265,9 @@ class LogEvaluator:
             offsets=np.concatenate(([0], counts[used].cumsum())),
             timestamp_ns=times[grouped],
             line=_lines_of(frames, batch, grouped),
-            categories=categories_of(frames, grouped) if self._categorize else None,
+            categories=categories_of(categorized, grouped)
+            if self._categorize
+            else None,
         )
 
     def _query_order(
@@ -331,6 +353,7 @@ class LogEvaluator:
         self._held = [batch for batch in cut if len(batch)]
         self._held_rows = sum(map(len, self._held))
         self._held_bytes = sum(batch.held_bytes for batch in self._held)
+        self._line_bytes = sum(batch.total_line_bytes() for batch in self._held)
 
 
 def filtering(stages: Sequence[ast.Stage]) -> Pipeline:
@@ -392,16 +415,20 @@ def _filtering_stages(stages: Sequence[ast.Stage]) -> Sequence[ast.Stage]:
     return stages[: max(places, default=0)]
 
 
-def categories_of(frames: Sequence[Frame], rows: Rows) -> Categories:
-    """Return the structured metadata and the parsed labels of the given rows."""
-    metadata, metadata_index = _merged([metadata_labels(frame) for frame in frames])
-    parsed, parsed_index = _merged([parsed_labels(frame) for frame in frames])
+def categorized_labels(frame: Frame) -> tuple[LabelSets, LabelSets]:
+    return metadata_labels(frame), parsed_labels(frame)
+
+
+def categories_of(
+    frames: Sequence[tuple[LabelSets, LabelSets]], rows: Rows
+) -> Categories:
+    """Return the categories of some rows, from each frame's `categorized_labels`."""
+    metadata, metadata_index = _merged([each[0] for each in frames])
+    parsed, parsed_index = _merged([each[1] for each in frames])
     return Categories(metadata, metadata_index[rows], parsed, parsed_index[rows])
 
 
-def _merged(
-    parts: Sequence[tuple[Sequence[Labels], Rows]],
-) -> tuple[KeyedLabels, Rows]:
+def _merged(parts: Sequence[LabelSets]) -> tuple[KeyedLabels, Rows]:
     """Return the sorted distinct label sets of `parts`, and each row's index."""
     keys = [keys_of(labels) for labels, _ in parts]
     every = sorted(set().union(*keys))

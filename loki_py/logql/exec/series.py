@@ -9,6 +9,7 @@ from typing import NamedTuple
 import numpy as np
 import polars as pl
 
+from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.logql.ast import Grouping
 from loki_py.logql.exec.codes import codes_of, combined
 from loki_py.logql.exec.frame import ERROR, ERROR_DETAILS, Frame, Rows
@@ -94,8 +95,7 @@ def label_hashes(frame: Frame, names: Sequence[str]) -> Hashes:
         hashes += row_hashes(len(frame), [LabelPart.of_columns(some, joined)])
     if stream_names:
         used, stream = np.unique(frame.stream, return_inverse=True)
-        joined = frame.table.joined_columns(stream_names, used)
-        hashes += row_hashes(len(used), [LabelPart.of_columns(stream_names, joined)])[
+        hashes += row_hashes(len(used), [frame.table.part_of(stream_names, used)])[
             stream
         ]
     return hashes
@@ -120,7 +120,7 @@ def stream_labels(frame: Frame) -> tuple[Sequence[Labels], Rows]:
 
 def metadata_labels(frame: Frame) -> tuple[Sequence[Labels], Rows]:
     """Return the distinct sets of structured metadata, and each row's index in them."""
-    return _distinct(frame, _LabelSelection((), frame.metadata))
+    return _distinct(frame, _LabelSelection((), frame.metadata, frame.sparse_metadata))
 
 
 def parsed_labels(frame: Frame) -> tuple[Sequence[Labels], Rows]:
@@ -139,12 +139,13 @@ class _LabelSelection(NamedTuple):
 
 
 def _selected(frame: Frame, names: Sequence[str]) -> _LabelSelection:
-    sparse_names = {name for cells in frame.sparse for name in cells.names}
+    all_cells = *frame.sparse, *frame.sparse_metadata
+    sparse_names = {name for cells in all_cells for name in cells.names}
     own = {*frame.metadata, *frame.columns, *frame.removed, ERROR, ERROR_DETAILS}
     sparse = []
     if len(sparse_names.intersection(names)) > _DENSE_NAMES_MAX:
         unwanted = sparse_names.difference(names)
-        sparse = [cells.without(unwanted) for cells in frame.sparse]
+        sparse = [cells.without(unwanted) for cells in all_cells]
         names = [name for name in names if name not in sparse_names]
     else:
         own |= sparse_names
@@ -183,6 +184,7 @@ def _distinct(frame: Frame, labels: _LabelSelection) -> tuple[Sequence[Labels], 
     is_small = len(rows) <= _PYTHON_ROWS_MAX and cells_count <= _PYTHON_CELLS_MAX
     keys_of = _few_keys_of if is_small else _keys_of
     for start in range(0, len(rows), _KEY_ROWS_MAX):
+        checkpoint()
         keys += keys_of(frame, labels, rows[start : start + _KEY_ROWS_MAX])
     numbers: dict[Key, int] = {}
     index = numbered(keys, numbers)[index]
@@ -232,7 +234,5 @@ def _keys_of(frame: Frame, labels: _LabelSelection, rows: Rows) -> list[Key]:
         joined = pl.concat(labels.columns.values())
         parts.append(LabelPart.of_columns(list(labels.columns), joined, rows))
     if labels.stream_names:
-        used, stream = np.unique(frame.stream[rows], return_inverse=True)
-        joined = frame.table.joined_columns(labels.stream_names, used)
-        parts.append(LabelPart.of_columns(labels.stream_names, joined, stream))
+        parts.append(frame.table.part_of(labels.stream_names, frame.stream[rows]))
     return row_keys(len(rows), parts)

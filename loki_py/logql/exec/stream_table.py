@@ -1,6 +1,6 @@
 """The label columns, groups and hashes that a query derives from a list of streams."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Iterator, Sequence
 from itertools import chain
 
 import numpy as np
@@ -8,11 +8,23 @@ import polars as pl
 import pyarrow as pa
 
 from loki_py.logql.exec.codes import Codes, combined
-from loki_py.logql.exec.label_keys import Hashes, hashes_of
+from loki_py.logql.exec.label_keys import (
+    Hashes,
+    Key,
+    LabelPart,
+    hashes_of,
+    keys_of,
+    numbered,
+)
+from loki_py.logql.stages.label_cells import Cells
 from loki_py.model.batch import Rows, StreamIndex
+from loki_py.model.label_maps import map_of_labels
 from loki_py.model.labels import LabelSet
 from loki_py.model.results import Labels, Mask
 from loki_py.model.stream_list import MISSING, StreamList
+
+COLUMNS_MAX = 128
+"""More labels than this are read from each stream's pairs; most streams lack most."""
 
 
 class StreamTable:
@@ -22,7 +34,7 @@ class StreamTable:
         self.streams = streams
         self._listed = StreamList.of(streams, is_reused=True)
         self.count = len(self._listed)
-        self._names: list[str] | None = None
+        self._names: Collection[str] | None = None
         self._columns: dict[str, pl.Series | None] = {}
         self._codes: dict[tuple[str, ...], tuple[Rows, Rows]] = {}
         self._groups: dict[tuple[str, ...], tuple[list[Labels], StreamIndex]] = {}
@@ -55,10 +67,17 @@ class StreamTable:
 
     def _combined(self, names: tuple[str, ...]) -> tuple[Rows, Rows]:
         if names not in self._codes:
-            labels = map(self._listed.coded, names)
-            each = ((codes - MISSING, len(values) + 1) for codes, values in labels)
-            self._codes[names] = combined(each, self.count)
+            self._codes[names] = combined(self._codes_of(names), self.count)
         return self._codes[names]
+
+    def _codes_of(self, names: Sequence[str]) -> Iterator[Codes]:
+        if len(names) > COLUMNS_MAX:
+            numbers: dict[Key, int] = {}
+            keys = keys_of(self._labels_over(names, np.arange(self.count)))
+            yield numbered(keys, numbers), len(numbers)
+            return
+        for codes, values in map(self._listed.coded, names):
+            yield codes - MISSING, len(values) + 1
 
     def groups(
         self, names: tuple[str, ...], stream: StreamIndex
@@ -78,17 +97,27 @@ class StreamTable:
 
     def labels_of_codes(self, names: tuple[str, ...], codes: Rows) -> list[Labels]:
         """Return the label sets over `names` that some of their `codes` stand for."""
-        streams = self._listed.labels_at(self._combined(names)[0].take(codes))
-        dicts, ordered = (each.as_dict for each in streams), sorted(names)
-        return [tuple((n, d[n]) for n in ordered if n in d) for d in dicts]
+        return self._labels_over(names, self._combined(names)[0].take(codes))
 
-    def joined_columns(self, names: Sequence[str], streams: StreamIndex) -> pl.Series:
-        """Return the named labels of some streams; see `LabelPart.of_columns`."""
+    def part_of(self, names: Sequence[str], stream: StreamIndex) -> LabelPart:
+        """Return the named labels of each row's stream."""
+        if len(names) > COLUMNS_MAX:
+            return self._sparse_part_of(names, stream)
+        used, at = np.unique(stream, return_inverse=True)
         parts = []
         for codes, values in map(self._listed.coded, names):
-            own = codes.take(streams)
+            own = codes.take(used)
             parts.append(values.take(pa.array(own, mask=own == MISSING)))
-        return pl.Series(pa.concat_arrays(parts))
+        return LabelPart.of_columns(names, pl.Series(pa.concat_arrays(parts)), at)
+
+    def _sparse_part_of(self, names: Sequence[str], stream: StreamIndex) -> LabelPart:
+        used, at = np.unique(stream, return_inverse=True)
+        pairs = map_of_labels(self._labels_over(names, used.astype(np.int64)), at)
+        return LabelPart.of_cells(Cells.of_map(pairs))
+
+    def _labels_over(self, names: Sequence[str], streams: Rows) -> list[Labels]:
+        wanted, found = frozenset(names), self._listed.labels_at(streams)
+        return [tuple(p for p in each.pairs if p[0] in wanted) for each in found]
 
     def fingerprints(self, stream: StreamIndex) -> Hashes:
         """Return each row's `LabelSet.fingerprint`."""
@@ -104,10 +133,10 @@ class StreamTable:
         parts = (chain(*each.pairs, ("",)) for each in self._listed.labels_at(used))
         return hashes_of([b"\xff".join(map(str.encode, each)) for each in parts])[at]
 
-    def names(self) -> list[str]:
-        """Return every label name that occurs; do not modify the returned list."""
+    def names(self) -> Collection[str]:
+        """Return every label name that occurs."""
         if self._names is None:
-            self._names = list(self._listed.names)
+            self._names = dict.fromkeys(self._listed.names)
         return self._names
 
 

@@ -9,7 +9,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from loki_py.logql import ast
-from loki_py.logql.exec.log_leaf import categories_of, filtering, surviving
+from loki_py.logql.exec.log_leaf import (
+    categories_of,
+    categorized_labels,
+    filtering,
+    surviving,
+)
 from loki_py.logql.exec.series import all_labels, stream_labels
 from loki_py.logql.exec.stream_table import StreamTable
 from loki_py.logql.stages.pipeline import Pipeline, hints_of
@@ -102,6 +107,8 @@ class TailEvaluator:
             index[order],
             times[order],
             frame.lines.to_arrow().cast(pa.large_string()).take(pa.array(order)),
-            categories_of([frame], order) if self._categorized else None,
+            categories_of([categorized_labels(frame)], order)
+            if self._categorized
+            else None,
         )
         return entries, frame.stream[order]

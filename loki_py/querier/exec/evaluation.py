@@ -9,6 +9,7 @@ import numpy as np
 import pyarrow as pa
 
 from loki_py.base.time_units import NS_PER_MS
+from loki_py.logql.exec.portions import PARSED_BYTES_MAX, PARSED_RATIO, parsed_rows_of
 from loki_py.model.batch import EntryBatch, concat
 from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.rows import TaskRows, fetch_rows
@@ -26,6 +27,12 @@ BATCH_ROWS_MIN, BATCH_ROWS_MAX = 512, 100_000
 BATCH_ROWS_FIRST, BATCH_ROWS_FIRST_BY_LINE = 65_536, 4_096
 """Rows per batch until the evaluation speed is measured. The smaller value applies if
 lines are evaluated one by one."""
+
+DECODED_ROW_BYTES = 32
+"""The memory of a decoded row, beside its text."""
+
+WORK_ROW_BYTES = 256
+"""The memory that evaluating a row takes while its batch runs."""
 
 
 @dataclass(slots=True, eq=False)
@@ -96,6 +103,10 @@ class Evaluation:
     ) -> list[tuple[StartedTask, EntryBatch]]:
         """Return the tasks that have rows to evaluate, with these rows."""
         fetched = {each: rows for each in group if (rows := self._fetched(each))}
+        for each in fetched:
+            self._context.memory.set(
+                each, each.fetch_bytes + _decoded_bytes_of(each.task)
+            )
         batches = decoded_together([rows.decode for rows in fetched.values()])
         found = []
         for (started, rows), decoded in zip(fetched.items(), batches, strict=True):
@@ -137,12 +148,16 @@ class Evaluation:
         """Evaluate the rows of the tasks together, in batches of about BATCH_NS."""
         leaf, rows = self._leaf, concat(batches)
         ends = np.cumsum([*map(len, batches)])
-        start = 0
+        start, memory = 0, self._context.memory
+        rows_max, row_bytes = BATCH_ROWS_MAX, WORK_ROW_BYTES
+        if leaf.evaluator.by_line and rows.line is not None:
+            rows_max = parsed_rows_of(rows)
+            row_bytes += PARSED_RATIO * PARSED_BYTES_MAX // rows_max
         while start < len(rows) and not self.is_over:
-            end = start + self._batch_rows
-            if len(rows) - end < self._batch_rows // 2:
-                end = len(rows)
+            count = min(self._batch_rows, rows_max)
+            end = start + count if len(rows) - start >= count * 3 // 2 else len(rows)
             self._context.checkpoint()
+            memory.set(id(tasks), (end - start) * row_bytes)
             began_ns, batch = time.thread_time_ns(), rows.slice(start, end)
             if len(tasks) == 1:
                 partials = [leaf.evaluator.map(batch)]
@@ -159,9 +174,17 @@ class Evaluation:
             least = max(BATCH_ROWS_MIN, self._batch_rows // 2)
             self._batch_rows = max(least, min(target_rows, BATCH_ROWS_MAX))
             start = end
+        memory.set(id(tasks), 0)
         if leaf.stops_early and leaf.scan.newest_first:
             # Among rows with equal timestamps, the last row must come first.
             tasks[0].partials.reverse()
+
+
+def _decoded_bytes_of(task: ScanTask) -> int:
+    """Estimate the size of a task's rows; only those of packs are copies."""
+    fragment = task.fragment
+    has_text = isinstance(fragment, RowGroups) and task.access is AccessPath.LINES
+    return DECODED_ROW_BYTES * fragment.rows_max + has_text * fragment.line_bytes_max
 
 
 def _layout_of(batch: EntryBatch) -> Hashable:

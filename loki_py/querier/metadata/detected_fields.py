@@ -16,6 +16,7 @@ import polars as pl
 
 from loki_py.errors import LokiError
 from loki_py.logql.exec.frame import Frame, Rows
+from loki_py.logql.exec.portions import PARSED_BYTES_MAX
 from loki_py.logql.exec.stream_table import StreamTable
 from loki_py.logql.field_table import (
     JSON,
@@ -26,6 +27,7 @@ from loki_py.logql.field_table import (
     parsed_fields,
 )
 from loki_py.logql.literals import parse_go_duration, parse_size
+from loki_py.model.batch import total_bytes_of
 from loki_py.model.label_maps import map_of_labels
 from loki_py.model.labels import LabelSet
 from loki_py.model.results import Categories, Labels, Streams
@@ -33,7 +35,7 @@ from loki_py.model.results import Categories, Labels, Streams
 EXTRACTED = "_extracted"
 DEPTH_MAX = 100
 BATCH_ROWS = 250
-"""The number of lines that are parsed in one batch."""
+"""The most lines that are parsed in one batch."""
 
 
 _ERRORS = ["__error__", "__error_details__", "__preserve_error__"]
@@ -121,8 +123,10 @@ def kind_of(value: str) -> str:
 def _tables_of(sample: Streams) -> Iterator[pl.DataFrame]:
     """Yield the fields of the lines in batches, ordered by line; see `field_table`."""
     streams = StreamTable([*map(LabelSet.of, sample.labels)])
-    for start in range(0, len(sample), BATCH_ROWS):
-        row = np.arange(start, min(start + BATCH_ROWS, len(sample)))
+    fitting = len(sample) * PARSED_BYTES_MAX // (total_bytes_of(sample.line) + 1)
+    count = min(max(fitting, 1), BATCH_ROWS)
+    for start in range(0, len(sample), count):
+        row = np.arange(start, min(start + count, len(sample)))
         stream = (sample.offsets.searchsorted(row, "right") - 1).astype(np.uint32)
         lines = pl.Series(sample.line.slice(start, len(row)))
         frame = Frame(streams, row=row, stream=stream, timestamp_ns=row, line=lines)
