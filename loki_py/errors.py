@@ -5,6 +5,7 @@
     │   ├── ValidationFailed           line too long, too old, bad labels  -> 400
     │   │   └── LabelsInvalid              pushed labels that do not parse     -> 400
     │   ├── QueryInvalid               LogQL that does not parse           -> 400
+    │   ├── QueryCancelled             someone has stopped the query       -> 400
     │   ├── LimitExceeded              rate, stream or query limit         -> 429
     │   │   └── IngestionRateExceeded      a tenant's ingestion rate limit     -> 429
     │   ├── BodyTooLarge               more bytes than the limit           -> 413
@@ -74,6 +75,10 @@ class LabelsInvalid(ValidationFailed):
 
 class QueryInvalid(RequestRejected):
     """LogQL that does not parse, or that the language forbids."""
+
+
+class QueryCancelled(RequestRejected):
+    """Someone has stopped the query; its client should not send it again at once."""
 
 
 class LimitExceeded(RequestRejected):

@@ -10,13 +10,10 @@ from loki_py.api.auth.gates import Access, Gate
 from loki_py.api.auth.rights import NOBODY
 from loki_py.api.auth.tenants import tenant_of_namespace
 from loki_py.api.context import REFUSED
-from loki_py.api.http.requests import LokiRequest
+from loki_py.api.http.requests import LOGQL_PARAMETERS, LokiRequest
 from loki_py.config.units import print_time
 from loki_py.errors import RequestRejected
 from loki_py.model.tenants import TENANT_BYTES_MAX
-
-_LOGQL = {"query", "match", "match[]", "regexp", "id"}
-"""The parameters that say what is searched for."""
 
 
 def audit_request(
@@ -44,7 +41,7 @@ def audit_request(
         context.note_refused(
             call,
             authorization=authorization_of(request.scope["headers"]),
-            org_id=_header_of(request, "x-scope-orgid"),
+            org_id=request.header_of("x-scope-orgid"),
         )
     else:
         context.audit.note(call)
@@ -52,9 +49,9 @@ def audit_request(
 
 def _read_of(request: LokiRequest, gate: Gate, status: int, size: int) -> AuditedRead:
     pairs = request.parameters.multi_items()
-    others = urlencode([pair for pair in pairs if pair[0] not in _LOGQL])
+    others = urlencode([pair for pair in pairs if pair[0] not in LOGQL_PARAMETERS])
     start, end = [print_time(at, fraction=True) for at in request.times_ns] or ("", "")
-    logql = "\n".join(value for name, value in pairs if name in _LOGQL)
+    logql = request.logql
     return AuditedRead(
         **_fields_of(request, gate, others),
         status=status,
@@ -65,7 +62,7 @@ def _read_of(request: LokiRequest, gate: Gate, status: int, size: int) -> Audite
         end=end,
         bytes=size,
         restricted=bool(request.caller.policy),
-        unverified_grafana_user=_header_of(request, "x-grafana-user"),
+        unverified_grafana_user=request.header_of("x-grafana-user"),
         ended=request.ended,
     )
 
@@ -86,8 +83,3 @@ def _fields_of(request: LokiRequest, gate: Gate, parameters: str) -> dict[str, A
         "query": "&".join(filter(None, (urlencode(request.path_params), parameters))),
         "tenant": request.caller.tenant or tenant_of_namespace(namespace),
     }
-
-
-def _header_of(request: LokiRequest, name: str) -> str:
-    """Return a header as UTF-8; Starlette decodes it as Latin-1."""
-    return request.headers.get(name, "").encode("latin-1").decode(errors="replace")

@@ -17,7 +17,7 @@ from loki_py.api.auth.policy_header import policy_in
 from loki_py.api.auth.rights import NOBODY, Principal
 from loki_py.api.auth.tenants import RawHeaders, Tenancy, only_value
 from loki_py.api.http.errors import Headers
-from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.clock import Clock, SystemClock
 from loki_py.base.runtime.lifecycle import Lifecycle
 from loki_py.base.runtime.logs import LogLevel
 from loki_py.base.runtime.metrics import RequestMetrics
@@ -28,6 +28,7 @@ from loki_py.distributor.refusal_log import RefusalLog
 from loki_py.distributor.sender import Origin
 from loki_py.errors import AccessDenied, NotReady, RequestRejected
 from loki_py.model.tenants import TENANT_BYTES_MAX
+from loki_py.querier.running import RunningQueries
 
 REFUSED = {401, 403}
 """Statuses of requests that are refused for lack of rights."""
@@ -51,6 +52,7 @@ class ApiContext:
         refusals: records the pushes that are refused as a whole.
         login: None if users cannot log in at an identity provider.
         honours_policy_header: `lbac.enabled`.
+        queries: tracks the requests that read lines.
     """
 
     tenancy: Tenancy
@@ -65,6 +67,9 @@ class ApiContext:
     login: Login | None = None
     honours_policy_header: bool = False
     quotas: Quotas = field(default_factory=Quotas)
+    queries: RunningQueries = field(
+        default_factory=lambda: RunningQueries(SystemClock())
+    )
 
     @property
     def wants_audit(self) -> bool:

@@ -83,7 +83,7 @@ async def _rings(request: LokiRequest) -> Rings:
     return _present(request.backends.rings)
 
 
-async def _status(request: LokiRequest) -> StatusService:
+async def status_of(request: LokiRequest) -> StatusService:
     return _present(request.backends.status)
 
 
@@ -127,7 +127,7 @@ async def _usage(request: LokiRequest) -> StorageUsage:
     return querier_of(request).usage
 
 
-async def _compactor(request: LokiRequest) -> Compactor:
+async def compactor_of(request: LokiRequest) -> Compactor:
     return _present(request.backends.compactor).compactor
 
 
@@ -151,7 +151,7 @@ Tenants = Annotated[str, Depends(several_tenants)]
 ThisProcess = Annotated[Process, Depends(_process)]
 Limits = Annotated[Overrides, Depends(_overrides)]
 TheRings = Annotated[Rings, Depends(_rings)]
-TheStatus = Annotated[StatusService, Depends(_status)]
+TheStatus = Annotated[StatusService, Depends(status_of)]
 TheIngester = Annotated[IngesterBackend, Depends(_ingester)]
 Queries = Annotated[Querier, Depends(_queries)]
 Index = Annotated[IndexQuerier, Depends(_index)]
@@ -162,7 +162,7 @@ DeleteRequests = Annotated[Deletions, Depends(_deletions)]
 Lake = Annotated[ObjectStore, Depends(_lake)]
 Views = Annotated[SavedViews, Depends(_views)]
 Storage = Annotated[StorageUsage, Depends(_usage)]
-TheCompactor = Annotated[Compactor, Depends(_compactor)]
+TheCompactor = Annotated[Compactor, Depends(compactor_of)]
 Rules = Annotated[RuleCatalog, Depends(_rules)]
 Trials = Annotated[RuleTrials, Depends(_trials)]
 TheWebhooks = Annotated[Webhooks, Depends(_webhooks)]

@@ -6,6 +6,7 @@ returns its response.
 """
 
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from contextlib import ExitStack
 from dataclasses import replace
 from typing import Any, ClassVar
 
@@ -34,11 +35,13 @@ from loki_py.api.http.responses import (
 )
 from loki_py.api.http.sending import ABORTED_STATUS, Sent, in_slices, until_disconnect
 from loki_py.api.http.sockets import is_socket
+from loki_py.api.recorded_queries import ID_HEADER, record_of
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.scheduler import Job
 from loki_py.base.runtime.tracebacks import drop_tracebacks
 from loki_py.base.time_units import NS_PER_MS
 from loki_py.errors import (
+    ClientGone,
     EntriesMissing,
     RequestRejected,
     ValidationFailed,
@@ -127,12 +130,16 @@ class LokiRoute(APIRoute):
             context.metrics.in_flight(request.method, self.gate.name),
             BodyReservation(request.listener.responses) as request.holding,
             Job() as request.job,
+            ExitStack() as request.until_sent,
         ):
             try:
                 await self.app(scope, receive, sent.counted(send))
                 status = sent.status if sent.is_whole else CLIENT_GONE_STATUS
+                if not sent.is_whole:
+                    request.note_error(ClientGone("client closed the connection"))
             except RequestRejected as error:
-                # The caller lost access, so the incomplete response is aborted.
+                # The caller lost access, or the query was stopped, during the response.
+                request.note_error(error)
                 _log.info("response aborted", route=self.gate.name, reason=str(error))
                 status = error.status
             finally:
@@ -161,7 +168,9 @@ class LokiRoute(APIRoute):
             except Exception as error:  # noqa: BLE001  # every failure has a response
                 failure = self._failure_of(request, error)
                 context.metrics.panics.inc(failure.is_unexpected)
-                if failure.is_server_error:
+                request.note_error(error)
+                is_logged = request.query is not None and not failure.is_unexpected
+                if failure.is_server_error and not is_logged:
                     fields = failure.log_fields_of(error)
                     _log.error("request failed", route=self.gate.name, **fields)
                 drop_tracebacks(error)
@@ -172,10 +181,12 @@ class LokiRoute(APIRoute):
                     del response.headers["www-authenticate"]
             if response.headers.get("content-type", "").startswith("text/html"):
                 response.headers.setdefault("x-frame-options", "DENY")
+            if request.query is not None:
+                response.headers[ID_HEADER] = request.query.record.id
             accepts_gzip = "gzip" in request.headers.get("accept-encoding", "")
             if context.compress_responses and accepts_gzip:
                 await compress(response)
-            return in_slices(response, request.right)
+            return in_slices(response, request.right, request.stoppable)
 
         return handler
 
@@ -203,10 +214,22 @@ class LokiRoute(APIRoute):
             has_body=self.accepts_text or self.body_field is not None,
             may_be_form=not self.accepts_text,
         )
-        if self.gate.has_tenant:
-            request.job.admit(request.caller.tenant)
+        if not self.gate.has_tenant:
+            return await inner(request)
+        request.job.admit(request.caller.tenant)
+        if self.gate.is_query:
+            address = request.client.host if request.client else ""
+            record = record_of(
+                request.caller,
+                self.gate.name,
+                request.logql,
+                address,
+                request.header_of,
+            )
+            tracking = context.queries.tracking(record)
+            request.query = request.until_sent.enter_context(tracking)
+        async with request.stoppable():
             return await until_disconnect(request.receive, inner(request))
-        return await inner(request)
 
     def _report(
         self,

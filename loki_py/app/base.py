@@ -17,6 +17,8 @@ from loki_py.base.runtime.scheduler import Quotas
 from loki_py.config.overrides import FileOverrides
 from loki_py.config.schema import Config
 from loki_py.distributor.refusal_log import RefusalLog
+from loki_py.querier.history import QueryHistory
+from loki_py.querier.running import RunningQueries
 from loki_py.storage.ledger import Ledger
 
 if TYPE_CHECKING:
@@ -48,6 +50,8 @@ class Base:
     store: WiredStore
     ledger: Ledger
     refusals: RefusalLog
+    history: QueryHistory
+    queries: RunningQueries
     tenancy: Tenancy
     loop_lag: LoopLag
     security_digests: dict[str, bytes] = field(default_factory=dict)

@@ -88,7 +88,7 @@ def compactor_component(
     )
     deletion.on_confirmed.append(compactor.reread_holds)
     news.listeners.append(compactor.suspect)
-    base.overrides.on_change = compactor.rules_changed.set
+    base.overrides.on_change.append(compactor.rules_changed.set)
     services: dict[str, Service] = {} if ring is None else {"compactor-ring": ring}
     services |= {f"clickhouse-{number}": sink for number, sink in enumerate(sinks)}
     services["compactor"] = compactor

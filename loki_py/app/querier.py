@@ -148,7 +148,11 @@ def querier_component(
         reads.deletion.requests,
         lake=base.store.store,
         views=SavedViews(base.store.store, clock),
-        usage=StorageUsage(base.store.store, reads.reader.index),
+        usage=StorageUsage(
+            base.store.store,
+            reads.reader.index,
+            querier.allowing_partial(ingesters.partial_source),
+        ),
         partial_source=ingesters.partial_source,
     )
     if cluster is None:

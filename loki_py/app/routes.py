@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping, Sequence
 from fastapi import APIRouter
 
 from loki_py.api import session, web_ui
-from loki_py.api.admin import compactor, deletes, feeder, ring, rules, status
+from loki_py.api.admin import compactor, deletes, feeder, queries, ring, rules, status
 from loki_py.api.admin import process as admin
 from loki_py.api.auth.gates import Access
 from loki_py.api.backends import Backends
@@ -27,6 +27,7 @@ ROUTERS: Mapping[str, Sequence[APIRouter]] = {
     "rule-changes": [rules.changes],
     "feeder": [feeder.events, feeder.actions, feeder.router],
     "process": [admin.router, ring.router, status.router, status.actions],
+    "cluster": [queries.router, queries.actions, compactor.rounds],
     "page": [web_ui.router, session.router],
 }
 """The routers of each component or feature; the busiest come first."""

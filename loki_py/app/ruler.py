@@ -10,8 +10,10 @@ from loki_py.app.notifications import notifications_of
 from loki_py.app.querier import ReadPath
 from loki_py.base.runtime.lru import Lru
 from loki_py.base.time_units import NS_PER_S
+from loki_py.model.query_records import QueryRecord
 from loki_py.model.results import Data, Streams
-from loki_py.querier.requests import InstantRequest, RangeRequest
+from loki_py.querier.requests import InstantRequest, QueryResponse, RangeRequest
+from loki_py.querier.running import RunningQueries
 from loki_py.querier.service import Querier
 from loki_py.querier.shared_ranges import SharedRanges
 from loki_py.ruler.alert_store import StoredAlerts
@@ -51,8 +53,8 @@ class RuleQueries:
     identical range aggregations.
     """
 
-    def __init__(self, querier: Querier) -> None:
-        self._querier = querier
+    def __init__(self, querier: Querier, running: RunningQueries) -> None:
+        self._querier, self._running = querier, running
         self._shared = Lru[SharedRanges](SHARED_TIMES_MAX)
 
     async def ask(self, tenant: str, query: str, at_ns: int) -> Data:
@@ -63,8 +65,7 @@ class RuleQueries:
         request = InstantRequest(
             query, at_ns, limit=1, tags=_TAGS, shared=shared, is_rule=True
         )
-        response = await self._querier.query(tenant, request)
-        return response.result.data
+        return (await self._run(tenant, request)).result.data
 
     async def lines(self, tenant: str, search: Search, limit: int) -> list[str]:
         request = RangeRequest(
@@ -76,7 +77,7 @@ class RuleQueries:
             tags=_TAGS,
             is_rule=True,
         )
-        found = (await self._querier.query_range(tenant, request)).result.data
+        found = (await self._run(tenant, request)).result.data
         assert isinstance(found, Streams)
         return list(found.line.take(found.timestamp_ns.argsort()).to_pylist())
 
@@ -86,17 +87,33 @@ class RuleQueries:
         request = RangeRequest(
             query, start_ns, end_ns, step_ns, limit=1, tags=_TRIAL_TAGS
         )
-        return (await self._querier.query_range(tenant, request)).result.data
+        return (await self._run(tenant, request)).result.data
 
     async def cost(self, tenant: str, query: str, *, at_ns: int) -> RunCost:
         request = InstantRequest(query, at_ns, limit=1, tags=_TRIAL_TAGS)
-        cost = (await self._querier.query(tenant, request)).cost
+        cost = (await self._run(tenant, request)).cost
         read = cost.read
         return RunCost(
             cost.exec_ns,
             read.head_bytes + read.block_bytes + read.metadata_bytes,
             read.head_rows + read.block_rows,
         )
+
+    async def _run(
+        self, tenant: str, request: InstantRequest | RangeRequest
+    ) -> QueryResponse:
+        record = QueryRecord(
+            tenant=tenant,
+            route="rule" if request.is_rule else "rule_trial",
+            query=request.query,
+            tags=f"source={request.tags['source']}",
+        )
+        async with self._running.running(record):
+            if isinstance(request, InstantRequest):
+                record.start_ns = record.end_ns = request.time_ns
+                return await self._querier.query(tenant, request)
+            record.start_ns, record.end_ns = request.start_ns, request.end_ns
+            return await self._querier.query_range(tenant, request)
 
 
 def ruler_component(
@@ -105,7 +122,7 @@ def ruler_component(
     """Construct the ruler; raise ConfigInvalid if a relabelling step is invalid."""
     own, store, clock = base.config.ruler, base.store.store, base.clock
     ring = cluster.rings.rulers if cluster else None
-    queries = RuleQueries(reads.new_querier(base.overrides))
+    queries = RuleQueries(reads.new_querier(base.overrides), base.queries)
     folder = base.config.ruler_storage.local.directory
     groups = RuleStore(store, Path(folder) if folder else None)
     notifier, writer = _notifier_of(base), _writer_of(base)

@@ -123,6 +123,7 @@ def security_of(base: Base, is_running: Callable[[], bool]) -> Security:
         login=credentials.login,
         honours_policy_header=config.lbac.enabled,
         quotas=base.quotas,
+        queries=base.queries,
     )
     return Security(context, certificates, services, status.errors, credentials)
 

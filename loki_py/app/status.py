@@ -9,6 +9,7 @@ from prometheus_client import Gauge
 from loki_py.app.base import Base, Component
 from loki_py.app.checks.self_check import SelfCheck
 from loki_py.app.ingester import Ingesters
+from loki_py.app.surveys import serve_surveys
 from loki_py.base.runtime.lifecycle import ReadinessCheck, Service
 from loki_py.base.runtime.metrics import Refreshed
 from loki_py.cluster.status.calls import StatusCalls
@@ -16,6 +17,7 @@ from loki_py.cluster.status.members import ListedMember
 from loki_py.cluster.status.relay import StatusRelay
 from loki_py.cluster.status.ring_status import ClusterStatus
 from loki_py.cluster.status.service import StatusService
+from loki_py.cluster.status.surveys import SurveyListener, Surveys
 from loki_py.cluster.status.tenants import TenantsStatus
 from loki_py.compaction.service import Compactor
 from loki_py.model.problems import Kind
@@ -62,21 +64,26 @@ def status_component(
         reload_errors,
         of_cluster,
         tenancy_problem,
+        ingesters.rates,
     )
     base.registry.register(_problems_metric_of(own))
+    base.registry.register(_limits_metric_of(own))
     calls = StatusCalls(own, base.clock)
+    serve_surveys(surveys := Surveys(key, base.clock), base, ingesters, compactor)
     services: dict[str, Service] = {**own.probes}
     member = ListedMember(
         key, name, own_entry_of(base), "running", None if cluster else 1
     )
     if cluster is None:
-        return Component(StatusService(own, calls, member, accept_loss), services)
+        status = StatusService(own, calls, member, accept_loss, surveys)
+        return Component(status, services)
     knows_shards = not base.roles.isdisjoint({"distributor", "ingester"})
     status = StatusService(
         own,
         calls,
         member,
         accept_loss,
+        surveys,
         listed_members=cluster.proofs.status.members,
         cluster_status=cluster.status,
         ask=cluster.ask,
@@ -87,9 +94,10 @@ def status_component(
         ),
     )
     if ingester is not None:
-        return Component(status, services, calls=[calls])
+        return Component(status, services, calls=[calls, surveys])
     writable = cluster.rings.ingesters.writable
     services["status-relay"] = StatusRelay(own, writable, cluster.ask)
+    services["surveys"] = SurveyListener(surveys, writable, cluster.ask)
     return Component(status, services)
 
 
@@ -103,5 +111,18 @@ def _problems_metric_of(own: SelfCheck) -> Refreshed:
         counts.update(own.problems().keys())
         for kind in Kind:
             gauge.labels(kind.key, kind.severity).set(counts[kind.key])
+
+    return Refreshed(gauge, refresh)
+
+
+def _limits_metric_of(own: SelfCheck) -> Refreshed:
+    text = "The part of a tenant's limit that it uses in this process, from 0.01 on."
+    gauge = Gauge("loki_py_limit_ratio", text, ["limit", "tenant"], registry=None)
+
+    def refresh() -> None:
+        gauge.clear()
+        for limit, ratios in own.limit_ratios().items():
+            for tenant, ratio in ratios.items():
+                gauge.labels(limit, tenant).set(ratio)
 
     return Refreshed(gauge, refresh)

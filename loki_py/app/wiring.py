@@ -64,6 +64,8 @@ from loki_py.datadir.installation import instance_id_of
 from loki_py.datadir.lock import DataLock
 from loki_py.distributor.refusal_log import RefusalLog
 from loki_py.querier.exec.served import ServedLeaves
+from loki_py.querier.history import QueryHistory
+from loki_py.querier.running import RunningQueries
 from loki_py.ring.desc import InstanceDesc, RingDesc
 
 if TYPE_CHECKING:
@@ -305,6 +307,9 @@ def _base_of(
     refusals = RefusalLog(
         environment.clock, lambda name: overrides.logs_push_errors.get(name, is_logged)
     )
+    history = QueryHistory(environment.clock, config.frontend.slow_query_ns)
+    queries = RunningQueries(environment.clock, instance_id, history.note)
+    overrides.on_change.append(lambda: queries.stop_blocked(overrides))
     base = Base(
         config=config,
         roles=roles,
@@ -315,6 +320,8 @@ def _base_of(
         store=store,
         ledger=ledger_of(config, store, environment.clock),
         refusals=refusals,
+        history=history,
+        queries=queries,
         tenancy=tenancy_for(config),
         loop_lag=LoopLag(registry),
     )
@@ -369,7 +376,12 @@ def _routers_of(base: Base) -> set[str]:
         "lake": config.lake.enabled and "querier" in roles,
         "page": config.ui.enabled and "querier" in roles,
     }
-    return {*roles, "process", *(name for name, is_there in more.items() if is_there)}
+    return {
+        *roles,
+        "process",
+        "cluster",
+        *(name for name, is_on in more.items() if is_on),
+    }
 
 
 def _fronts_of(
@@ -450,5 +462,6 @@ def _rings_of(base: Base, ingesters: Ingesters) -> Rings:
     )
     heartbeat_ns = config.common.ring.heartbeat_timeout_ns
     rings = Rings(views, heartbeat_ns, cluster or NoCluster())
-    register_ring_metrics(base.registry, rings)
+    factor = config.common.replication_factor if cluster else 1
+    register_ring_metrics(base.registry, rings, factor)
     return rings

@@ -25,6 +25,7 @@ from loki_py.cli.admin.status_commands import (
     release_streams,
     status,
 )
+from loki_py.cli.admin.usage_commands import queries, tenants
 from loki_py.cli.connection import Connection
 from loki_py.cli.ingest.push import push
 from loki_py.cli.mcp.command import mcp
@@ -88,6 +89,12 @@ def _get(connection: Connection, route: str, params: Params, *, quiet: bool) -> 
     return response
 
 
+def flush(*, connection: Connection) -> None:
+    """Have all ingesters write their lines to the object store now."""
+    done = json.loads(connection.client().post("/flush/all", b"", {}))
+    print(shown(f"Flushed: {', '.join(done['data']['flushed'])}."))
+
+
 def compact(
     *,
     closed: Annotated[
@@ -109,7 +116,7 @@ def compact(
     ] = False,
     connection: Connection,
 ) -> None:
-    """Merge the packs of a store now; print a report, one JSON object per line."""
+    """Merge the packs of all tenants now; print a report, one JSON object per line."""
     if dry_run and confirm:
         raise typer.BadParameter("--confirm cannot be combined with --dry-run")
     client = connection.client()
@@ -120,7 +127,7 @@ def compact(
         client.post("/compactor/confirm", b"", {})
         for held in before.get("held", ()):
             say(f"confirmed: {held['reason'].rpartition(';')[0]}")
-    switches = {"closed": closed, "upgrade": upgrade}
+    switches = {"closed": closed, "upgrade": upgrade, "cluster": True}
     params = [(name, "true") for name, is_on in switches.items() if is_on]
     # A dry run has its own route, because an older server would ignore a dry-run
     # parameter and really delete objects.
@@ -133,7 +140,13 @@ def compact(
         print(f"nothing to {'remove' if dry_run else 'merge'}", file=sys.stderr)
     for held in done.get("held", ()):
         say(f"deletion is held: {held['reason']}")
-    if done["set_aside"] or any(day["problem"] for day in done["days"]):
+    problems = [
+        *done.get("warnings", ()),
+        *(e["message"] for e in done.get("losses", ())),
+    ]
+    for problem in problems:
+        say(problem)
+    if problems or done["set_aside"] or any(day["problem"] for day in done["days"]):
         raise typer.Exit(1)
 
 
@@ -314,6 +327,9 @@ COMMANDS: Mapping[str, Callable[..., None]] = {
     "ingesters": ingesters,
     "refusals": refusals,
     "release-streams": release_streams,
+    "queries": queries,
+    "tenants": tenants,
+    "flush": flush,
     "compact": compact,
     "verify": verify,
     "backup": backup,

@@ -178,6 +178,8 @@ class RateShares(Protocol):
 
     def share_of(self, tenant: str) -> RateShare: ...
 
+    def equal_share(self) -> float: ...
+
 
 class TenantShards(Protocol):
     """What the load of the cluster says about each tenant's shard."""

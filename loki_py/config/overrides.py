@@ -66,7 +66,7 @@ class FileOverrides(TaskService):
         self.contents: Contents = ()
         self.tenants: Mapping[str, Limits] = {}
         self.logs_push_errors: Mapping[str, bool] = {}
-        self.on_change: Callable[[], None] = lambda: None
+        self.on_change: list[Callable[[], None]] = []
         self.error = ""
         new = Metrics(registry, "loki_runtime_config_")
         self._succeeded = new.gauge(
@@ -113,7 +113,8 @@ class FileOverrides(TaskService):
                 with self._counted():
                     self._apply(await in_own_thread(self._read, name="reload"))
                 if self.tenants is not before:
-                    self.on_change()
+                    for listener in self.on_change:
+                        listener()
                 self.error = ""
             except Exception as error:  # noqa: BLE001  # the file may be fixed later
                 self.error = failure_text(error)

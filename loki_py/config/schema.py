@@ -35,6 +35,7 @@ from loki_py.config.sections import (
     PositiveNs,
     Ratio,
     Section,
+    SignedNs,
     SizeBytes,
     ZeroMeans,
 )
@@ -387,12 +388,17 @@ class DiskConfig(Section):
 
 
 class FrontendConfig(Section):
-    """`frontend`: the queue of queries, and the compression of responses."""
+    """`frontend`: the queue and the log of queries, and the compression of responses.
+
+    Attributes:
+        slow_query_ns: slower queries are logged; none if 0, and all if negative.
+    """
 
     zero_means: ClassVar[ZeroMeans] = {"max_outstanding_per_tenant": None}
 
     outstanding_max: Count = Field(2_048, alias="max_outstanding_per_tenant")
     compress_responses: bool = True
+    slow_query_ns: SignedNs = Field(5 * NS_PER_S, alias="log_queries_longer_than")
 
 
 class PatternsConfig(Section):

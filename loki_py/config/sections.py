@@ -36,6 +36,12 @@ def _duration_of(value: object) -> int:
     return parse_duration_ns(value)
 
 
+def _signed_duration_of(value: object) -> int:
+    if isinstance(value, str) and value.startswith("-"):
+        return -_duration_of(value[1:])
+    return _duration_of(value)
+
+
 def _not_zero(duration_ns: int) -> int:
     if not duration_ns:
         raise ValueError("must not be 0")
@@ -46,6 +52,11 @@ DurationNs = Annotated[
     int,
     BeforeValidator(_duration_of),
     PlainSerializer(print_duration),
+]
+SignedNs = Annotated[
+    int,
+    BeforeValidator(_signed_duration_of),
+    PlainSerializer(lambda ns: "-" * (ns < 0) + print_duration(abs(ns))),
 ]
 PositiveNs = Annotated[DurationNs, AfterValidator(_not_zero)]
 """A deadline or a period, which cannot be 0."""

@@ -127,7 +127,7 @@ class Backfill:
         prepared = self._thread.of(tenant).submit(
             self._prepare, tenant, part, limits, tombstones
         )
-        batch, refusals, hidden = await asyncio.wrap_future(prepared)
+        batch, size_bytes, refusals, hidden = await asyncio.wrap_future(prepared)
         self._metrics.discarded(sender, refusals.discards)
         error = refusals.error()
         if error is not None and error.status != 400:
@@ -138,13 +138,14 @@ class Backfill:
             response = await self._sink.push(group)
             for rejection in response.rejected.values():
                 raise rejection
+            self._metrics.accepted(tenant, size_bytes)
         errors = [] if error is None else [str(error)]
         return BackfillResult(len(batch), refusals.entries_count, hidden, errors)
 
     def _prepare(
         self, tenant: str, part: EntryBatch, limits: Limits, tombstones: Tombstones
-    ) -> tuple[EntryBatch, Refusals, dict[str, int]]:
-        """Return the entries to store, the refusals, and counts of hidden entries.
+    ) -> tuple[EntryBatch, int, Refusals, dict[str, int]]:
+        """Return the entries to store, their size, refusals, and counts of hidden ones.
 
         The counts say how many entries each delete request, or retention, will hide
         from queries. Blocking.
@@ -158,7 +159,7 @@ class Backfill:
             request.id if request else RETENTION: len(entries)
             for request, entries, _ in hidden_parts(batch, tombstones)
         }
-        return batch, prepared.refusals or Refusals(), hidden
+        return batch, prepared.size_bytes, prepared.refusals or Refusals(), hidden
 
     async def _throttle(self, took_ns: int) -> None:
         """Pause if live pushes have arrived since the last part."""

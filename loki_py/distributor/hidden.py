@@ -164,11 +164,11 @@ def _without_hidden(
         for request, hidden, _ in causes:
             _refuse(found, _with_used_streams(hidden), request)
         discards += found.discards
+        left_bytes = part.size_bytes - sum(each.bytes for each, _ in found.discards)
         found.add(part.refusals or Refusals())
         own = JoinedBatch.of(_with_used_streams(batch))
-        checked.append(
-            part._replace(joined=own, tenants=[tenant], position=0, refusals=found)
-        )
+        left = part._replace(joined=own, tenants=[tenant], position=0, refusals=found)
+        checked.append(left._replace(size_bytes=max(left_bytes, 0)))
     return checked, discards
 
 

@@ -23,6 +23,9 @@ _RECEIVED = {
     ),
     "loki_distributor_lines_received_total": "Lines received per tenant.",
 }
+_ACCEPTED = {
+    "loki_py_accepted_bytes_total": "The part of the received bytes that was stored."
+}
 _DISCARDED = {
     "loki_discarded_samples_total": "Entries that were discarded, by reason.",
     "loki_discarded_bytes_total": (
@@ -51,6 +54,7 @@ class DistributorMetrics:
         self._refusals = refusals
         counters = TenantSeries(registry).counters
         self._received = counters(_RECEIVED, "tenant", "retention_hours", "format")
+        self._accepted = counters(_ACCEPTED, "tenant")
         self._discarded = counters(
             _DISCARDED, "reason", "tenant", "retention_hours", "policy", "format"
         )
@@ -77,6 +81,9 @@ class DistributorMetrics:
             received.entries_count,
         )
 
+    def accepted(self, tenant: str, size_bytes: int) -> None:
+        self._accepted.add(tenant, (tenant,), size_bytes)
+
     def discarded(
         self, sender: Sender, discards: Sequence[tuple[Discard, str]]
     ) -> None:
@@ -95,6 +102,7 @@ class DistributorMetrics:
                 reason,
                 sender.origin,
                 entries_count=sum(each.entries_count for each in own),
+                size_bytes=sum(each.bytes for each in own),
                 stream=own[0].example,
                 detail=own[0].detail,
             )

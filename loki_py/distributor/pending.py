@@ -88,12 +88,13 @@ def unanswered(pushes: Sequence[PendingPush]) -> list[PendingPush]:
 def check_results(
     results: Sequence[PartResult], sender: Sender, metrics: DistributorMetrics
 ) -> None:
-    """Count what the ingesters have discarded, and raise the push's error, if any.
+    """Count what was stored and discarded, and raise the push's error, if any.
 
     A server error takes precedence over refusals, because the client can retry it.
     """
-    is_refused = False
+    is_refused, stored_bytes = False, 0
     for part, result in results:
+        stored_bytes += part.size_bytes
         if part.refusals or result.rejected:
             is_refused = True
         if result.rejected:
@@ -105,6 +106,8 @@ def check_results(
             metrics.discarded(sender, discards)
             if error := _server_error_of(result):
                 raise error
+            stored_bytes -= min(sum(e.bytes for e in result.discards), part.size_bytes)
+    metrics.accepted(sender.tenant, stored_bytes)
     if is_refused and (refusal := _refusal_of(results)):
         raise refusal
 

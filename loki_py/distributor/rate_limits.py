@@ -33,6 +33,9 @@ The time is limited because the same body may yield fewer entries after limits c
 BURST_RAISED = "the limits changed during the push; send it again"
 """For a push that was given up as too large, and would now pass."""
 
+AVERAGE_NS = 15 * NS_PER_S
+"""In a tenant's current rate, bytes of this age count 1/e as much as new ones."""
+
 _EVERYTHING = RateShare()
 
 
@@ -130,6 +133,11 @@ class RateLimiter:
         bucket = self._filled(tenant, limits, now_ns, charge.size_bytes)
         self._check(tenant, limits, bucket, charge.entries_count, charge.size_bytes)
 
+    def weight_of(self, limits: Limits) -> float:
+        """Return one distributor's limit as a part of what all of them allow."""
+        is_local = limits.ingestion_rate_strategy != "global"
+        return self._shares.equal_share() if self._shares and is_local else 1
+
     def refill(self, tenant: str, limits: Limits, now_ns: int) -> None:
         """Fill the tenant's bucket at the current share, before that changes."""
         self._filled(tenant, limits, now_ns, math.inf)
@@ -196,6 +204,13 @@ class Charge(NamedTuple):
     body: BodyKey | None = None
 
 
+class CurrentRate(NamedTuple):
+    """The bytes per second that pass this distributor, and their part of the limit."""
+
+    rate_bytes: float
+    ratio: float
+
+
 @dataclass(slots=True)
 class Rates:
     """Applies the current rate limits. Methods are coroutines, so workers can call it.
@@ -208,6 +223,32 @@ class Rates:
     monotonic_ns: Callable[[], int]
     limiter: RateLimiter = field(default_factory=RateLimiter)
     pushes_count: int = 0
+    _averages: dict[str, tuple[float, int]] = field(default_factory=dict)
+
+    def current(self) -> dict[str, CurrentRate]:
+        """Return the rates of the tenants that push; all distributors' add up."""
+        now_ns, found = self.monotonic_ns(), {}
+        for tenant in [*self._averages]:
+            if (rate_bytes := self._average_of(tenant, now_ns)) < 1:
+                del self._averages[tenant]
+                continue
+            limits = self.overrides.limits_of(tenant)
+            ratio = rate_bytes / max(limits.ingestion_rate_bytes, 1)
+            found[tenant] = CurrentRate(
+                rate_bytes, ratio * self.limiter.weight_of(limits)
+            )
+        return found
+
+    def _average_of(self, tenant: str, now_ns: int) -> float:
+        rate_bytes, at_ns = self._averages.get(tenant, (0, now_ns))
+        return rate_bytes * math.exp((at_ns - now_ns) / AVERAGE_NS)
+
+    def _note_taken(self, charge: Charge, now_ns: int) -> None:
+        rate_bytes = self._average_of(charge.tenant, now_ns)
+        if not rate_bytes and len(self._averages) >= TENANTS_MAX:
+            del self._averages[next(iter(self._averages))]
+        rate_bytes += charge.size_bytes * NS_PER_S / AVERAGE_NS
+        self._averages[charge.tenant] = rate_bytes, now_ns
 
     async def take(self, charges: Sequence[Charge]) -> dict[int, IngestionRateExceeded]:
         """Take each charge in turn; return the errors by position."""
@@ -230,6 +271,8 @@ class Rates:
                     self.limiter.note_refused(
                         each.tenant, each.body, error, now_ns=now_ns
                     )
+            else:
+                self._note_taken(each, now_ns)
         return errors
 
     async def check_body(self, tenant: str, body: BodyKey) -> None:

@@ -14,6 +14,7 @@ from loki_py.distributor.remedies import REMEDIES, UNKNOWN
 from loki_py.distributor.sender import Origin
 from loki_py.errors import IngestionRateExceeded, LabelsInvalid, RequestRejected
 from loki_py.model.refusals import Refusal, RefusedSender
+from loki_py.model.tallies import Tallies
 
 REFUSALS_MAX = 500
 """How many pairs of tenant and reason are remembered; the oldest are dropped."""
@@ -45,6 +46,9 @@ class RefusalLog:
 
     Args:
         is_logged: returns whether a tenant's refusals are written to the log.
+
+    Attributes:
+        amounts: the refused entries and bytes of each tenant.
     """
 
     def __init__(
@@ -52,6 +56,7 @@ class RefusalLog:
     ) -> None:
         self._clock = clock
         self._is_logged = is_logged
+        self.amounts = Tallies(clock.now_ns())
         self._refusals: dict[tuple[str, str], Refusal] = {}  # oldest first
         self._next_log_ns: dict[tuple[str, str], int] = {}  # monotonic
         self._logged_in_second = Counter[int]()
@@ -63,12 +68,14 @@ class RefusalLog:
         origin: Origin,
         *,
         entries_count: int = 0,
+        size_bytes: int = 0,
         stream: str = "",
         detail: str = "",
     ) -> None:
         """Record that one push had entries refused for a reason."""
         key = (tenant, reason)
         now_ns = self._clock.now_ns()
+        self.amounts.add(tenant, (entries_count, size_bytes), now_ns=now_ns)
         names = origin.shown_address(), _cut(origin.token), _cut(stream)
         sender = RefusedSender(*names, now_ns)
         found = Refusal(*key, entries_count, 1, now_ns, now_ns, (sender,), _cut(detail))

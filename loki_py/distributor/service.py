@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Sequence
 from itertools import chain, filterfalse
 from typing import NoReturn
 
+from loki_py.base.encoding.expansion import ENTRY_BYTES
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.lru import Lru
 from loki_py.base.runtime.tasks import Tasks
@@ -193,7 +194,7 @@ class Distributor:
             batch = large.with_traceback(None).batch
         assert not isinstance(source, EntryBatch)
         batch = batch or await source.decoded_separately()
-        source.reserve(batch.held_bytes)
+        source.reserve(batch.held_bytes + ENTRY_BYTES * len(batch))
         return await self._submit_alone(push, batch)
 
     def _submit_alone(

@@ -28,12 +28,13 @@ from loki_py.config.units import print_bytes, print_time
 from loki_py.errors import LimitExceeded, LokiError, ValidationFailed
 from loki_py.ingester.head.generation import IngesterState
 from loki_py.ingester.head.stream_slots import NEVER_NS, NO_SLOT, Slots
-from loki_py.ingester.head.stream_table import Refs
+from loki_py.ingester.head.stream_table import Refs, TenantStreams
 from loki_py.model.batch import Rows, Timestamps
 from loki_py.model.group_batch import GroupBatch, PushKind
 from loki_py.model.labels import LabelSet
 from loki_py.model.results import Mask
 from loki_py.model.runs import run_starts
+from loki_py.model.tenant_loads import StreamCount
 from loki_py.ring.lookup import EVERYTHING, Ownership
 
 RETURNED_ERRORS_MAX = 10
@@ -44,10 +45,10 @@ ALLOWANCE_RATIO_MAX = 0.1
 
 Tokens = npt.NDArray[np.float64]
 
-OwnershipOf = Callable[[str, int], Ownership]
+OwnershipOf = Callable[[str, int | None], Ownership]
 
 
-def owns_everything(_tenant: str, _shard_size: int) -> Ownership:
+def owns_everything(_tenant: str, _shard_size: int | None) -> Ownership:
     """Implement `OwnershipOf` for an ingester outside a cluster."""
     return EVERYTHING
 
@@ -61,9 +62,9 @@ class AdmissionRules:
             is unlimited.
         stream_idle_ns: after this long without appends, a stream is not active and its
             window is reset.
-        ownership: given a tenant and its shard size, returns which of its streams the
-            ring assigns to this ingester. Only these count against the ingester's share
-            of the global stream limit.
+        ownership: given a tenant and its shard size, or None for the current one,
+            returns which of its streams the ring assigns to this ingester. Only these
+            count against the ingester's share of the global stream limit.
     """
 
     overrides: Overrides
@@ -253,15 +254,37 @@ def _room_for_streams(push: _Admission, part: int, wanted: int) -> int:
     if not (limits.streams_local_max or limits.streams_global_max):
         return wanted
     ownership = rules.ownership(tenant, push.group.shard_sizes[part])
-    shared_max = _part_of(limits.streams_global_max, ownership.share)
-    streams_max = min(filter(None, (limits.streams_local_max, shared_max)))
+    streams_max = _streams_max_of(limits, ownership)
     table = push.state.tables[tenant]
     active = table.active(appended_since_ns=push.now_ns - rules.stream_idle_ns)
     room = streams_max - int(np.count_nonzero(active))
-    if room >= wanted or ownership.share == 1:
+    if room >= wanted:
         return room
-    tokens = table.ring_tokens_of(tenant, np.flatnonzero(active))
-    return streams_max - ownership.count_of(tokens)
+    return streams_max - _owned_count(tenant, table, active, ownership)
+
+
+def stream_count_of(
+    tenant: str, table: TenantStreams, rules: AdmissionRules, *, now_ns: int
+) -> StreamCount:
+    """Count the streams that count against the tenant's limit in this ingester."""
+    ownership = rules.ownership(tenant, None)
+    active = table.active(appended_since_ns=now_ns - rules.stream_idle_ns)
+    count = _owned_count(tenant, table, active, ownership)
+    streams_max = _streams_max_of(rules.overrides.limits_of(tenant), ownership)
+    return StreamCount(count, count / streams_max if streams_max else 0)
+
+
+def _owned_count(
+    tenant: str, table: TenantStreams, active: Mask, ownership: Ownership
+) -> int:
+    if ownership.share == 1:
+        return int(np.count_nonzero(active))
+    return ownership.count_of(table.ring_tokens_of(tenant, np.flatnonzero(active)))
+
+
+def _streams_max_of(limits: Limits, ownership: Ownership) -> int:
+    shared_max = _part_of(limits.streams_global_max, ownership.share)
+    return min(filter(None, (limits.streams_local_max, shared_max)), default=0)
 
 
 def _part_of(streams_max: int, share: float) -> int:

@@ -9,6 +9,7 @@ data.
 """
 
 import asyncio
+import math
 import secrets
 import shutil
 from collections.abc import Collection, Sequence
@@ -34,7 +35,12 @@ from loki_py.config.limits import Overrides
 from loki_py.config.schema import IngesterConfig
 from loki_py.deletion.removals import Removals
 from loki_py.errors import CopyDamaged
-from loki_py.ingester.admission import AdmissionRules, OwnershipOf, owns_everything
+from loki_py.ingester.admission import (
+    AdmissionRules,
+    OwnershipOf,
+    owns_everything,
+    stream_count_of,
+)
 from loki_py.ingester.blocks.cutter import Cutter, register
 from loki_py.ingester.blocks.damaged_files import DamagedFiles
 from loki_py.ingester.blocks.store import BlockStore
@@ -63,6 +69,7 @@ from loki_py.ingester.wal.segment_file import Disk
 from loki_py.model.group_batch import GroupBatch, PushKind
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Conditions
+from loki_py.model.tenant_loads import StreamCount
 from loki_py.scan.spec import Scan
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.ledger import Ledger
@@ -301,6 +308,28 @@ class Ingester:
             for tenant, table in self._state.tables.items()
             if len(table) >= count_min
         }
+
+    def stream_count(self, tenant: str) -> StreamCount:
+        if (table := self._state.tables.get(tenant)) is None:
+            return StreamCount()
+        return stream_count_of(tenant, table, self.rules, now_ns=self._clock.now_ns())
+
+    def stream_ratios(self, ratio_min: float) -> dict[str, float]:
+        """Return `StreamCount.ratio` of the tenants that may have at least this."""
+        limits_of, found = self.rules.overrides.limits_of, {}
+        for tenant, table in self._state.tables.items():
+            limits = limits_of(tenant)
+            most = filter(None, (limits.streams_local_max, limits.streams_global_max))
+            if len(table) >= ratio_min * min(most, default=math.inf):
+                found[tenant] = self.stream_count(tenant).ratio
+        return found
+
+    def widest_label(self, tenant: str) -> tuple[str, int]:
+        """Return the label with the most values among active streams, and how many."""
+        if (table := self._state.tables.get(tenant)) is None:
+            return "", 0
+        since_ns = self._clock.now_ns() - self._config.chunk_idle_ns
+        return table.widest_label(appended_since_ns=since_ns)
 
     def release_streams(self, tenant: str, *, idle_ns: int) -> int:
         """Stop counting streams that were idle this long; return how many there are."""

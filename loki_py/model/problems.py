@@ -142,8 +142,7 @@ class Kind(Enum):
     COMPACTION_FAILS = _Texts(
         "warning",
         "The last compaction failed",
-        "Remove the cause. Then wait for the next round, or run `loki-py compact` at "
-        "that member.",
+        "Remove the cause. Then wait for the next round, or run `loki-py compact`.",
     )
     COMPACTION_STALLED = _Texts(
         "warning",
@@ -194,6 +193,12 @@ class Kind(Enum):
         "To separate new lines, restart with --tenants (tenants_enabled: true); "
         "earlier lines stay in no_auth_tenant. To keep one tenant under any name, "
         "restart with auth_enabled: false.",
+    )
+    LIMIT_NEAR = _Texts(
+        "warning",
+        "A tenant is near a limit",
+        "`loki-py tenants` shows the figures, and which label makes the most streams. "
+        "Raise the limit, or have the tenant send less, before pushes are refused.",
     )
     WORKER_ENDED = _Texts(
         "warning",

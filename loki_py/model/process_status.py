@@ -32,6 +32,7 @@ class ProcessStatus(msgspec.Struct, frozen=True):
         unflushed_age_s: the age of its oldest unflushed entry; None if it has none.
         refusals: only those that were asked for.
         losses: the first of those that its ingester and its compactor know.
+        limit_ratios: how much of their limits tenants use here, by limit and tenant.
     """
 
     key: str
@@ -44,3 +45,4 @@ class ProcessStatus(msgspec.Struct, frozen=True):
     compactor: CompactorStatus | None = None
     refusals: tuple[Refusal, ...] = ()
     losses: tuple[Loss, ...] = ()
+    limit_ratios: dict[str, dict[str, float]] = {}

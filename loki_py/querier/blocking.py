@@ -27,6 +27,16 @@ def is_blocked(
     return all(given.get(n.lower()) == value.lower() for n, value in rule.all_tags)
 
 
+def parse_tags(header: str) -> dict[str, str]:
+    """Parse the header `X-Query-Tags: name=value,…`, ignoring malformed items."""
+    pairs = (part.partition("=") for part in header.split(","))
+    return {
+        name.strip().lower(): value.strip()
+        for name, equals, value in pairs
+        if equals and name.strip()
+    }
+
+
 def hash_of(text: str) -> int:
     """Return the hash under which a query can be blocked, 32-bit FNV-1."""
     value = _FNV_OFFSET

@@ -41,6 +41,11 @@ class QueryContext:
         self._has_ended = True
         self._ended.set_result(None)
 
+    @property
+    def read_bytes(self) -> int:
+        """The bytes of the lines that all leaves have read so far."""
+        return sum(self._read_bytes.copy().values())
+
     def checkpoint(self) -> None:
         """Let the threads of other tenants run.
 
@@ -74,4 +79,4 @@ class QueryContext:
         """
         self._read_bytes[leaf_id] = line_bytes
         if self.limits is not None:
-            rules.check_bytes(self.limits, sum(self._read_bytes.copy().values()))
+            rules.check_bytes(self.limits, self.read_bytes)

@@ -16,6 +16,8 @@ from loki_py.logql.literals import print_go_duration, print_prometheus_duration
 from loki_py.model.matchers import Matcher
 from loki_py.querier.blocking import is_blocked
 
+BLOCKED = "query blocked by policy"
+
 
 class QueryBlocked(RequestRejected):
     """The query is one of `blocked_queries`."""
@@ -48,8 +50,8 @@ def check_query(
     """
     if not limits.query_parallelism_max or not limits.tsdb_query_parallelism_max:
         raise LimitExceeded("querying is disabled, please contact your Loki operator")
-    if any(is_blocked(each.blocked_queries, text, expr, tags) for each in limits.parts):
-        raise QueryBlocked("query blocked by policy")
+    if blocks(limits, text, expr, tags):
+        raise QueryBlocked(BLOCKED)
     ranges = [each.range for each in all_ranges_of(expr)]
     groups = [expr.matchers] if isinstance(expr, ast.LogQuery) else []
     groups += [each.query.matchers for each in ranges]
@@ -71,6 +73,10 @@ def check_query(
             raise QueryLimitExceeded(
                 f"[interval] value exceeds limit: [{requested}] > [{limit}]"
             )
+
+
+def blocks(limits: Limits, text: str, expr: ast.Expr, tags: Mapping[str, str]) -> bool:
+    return any(is_blocked(p.blocked_queries, text, expr, tags) for p in limits.parts)
 
 
 def _check_labels(limits: Limits, matchers: Sequence[Matcher]) -> None:

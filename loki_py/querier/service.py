@@ -12,7 +12,7 @@ from collections.abc import (
     Mapping,
     Sequence,
 )
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import chain
@@ -41,6 +41,7 @@ from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.exec.leaf_run import LeafRun
 from loki_py.querier.exec.shards import QueryShards
 from loki_py.querier.memory import QueryMemory, Reservation
+from loki_py.querier.meter import Meter, current_meter
 from loki_py.querier.metrics import QueryMetrics
 from loki_py.querier.plan.explain import LeafPlan, steps_of
 from loki_py.querier.plan.planner import LeafScan, Planner
@@ -312,11 +313,12 @@ class Querier:
         limits = self._overrides.limits_of(tenant)
 
         async def once(memory: Reservation) -> tuple[T, Sequence[LeafOutcome]]:
-            with QueryContext(tenant, limits, memory, explain) as context:
+            context = QueryContext(tenant, limits, memory, explain)
+            with context, meter.scanning(context):
                 return await attempt(context)
 
         queued_ns = self._clock.monotonic_ns()
-        async with self.deadline(tenant), self.executor.admitted(tenant):
+        async with self._admitted(tenant) as meter:
             began_ns = self._clock.monotonic_ns()
             self._metrics.queue_seconds.observe((began_ns - queued_ns) / NS_PER_S)
             value, outcomes = await self._sources.retrying(
@@ -333,10 +335,34 @@ class Querier:
         warnings = (warning for each in outcomes for warning in each.selected.warnings)
         return value, cost, tuple(dict.fromkeys(warnings))
 
+    async def run_unqueued(
+        self, tenant: str, attempt: Callable[[QueryContext], Awaitable[T]]
+    ) -> T:
+        """Like `run`, for an operator: the tenant's queue and limits do not apply."""
+
+        async def once(memory: Reservation) -> T:
+            with QueryContext(tenant, memory=memory) as context:
+                return await attempt(context)
+
+        async with self.deadline(tenant):
+            return await self._sources.retrying(
+                tenant, lambda: self._memory.run(f"{tenant}/operator", once)
+            )
+
     async def select(self, tenant: str, scan: Scan) -> Selected:
         """Return what a scan would read. Raises: RequestRejected, Unavailable."""
-        async with self.deadline(tenant), self.executor.admitted(tenant):
+        async with self._admitted(tenant):
             return await self._sources.select(tenant, scan)
+
+    @asynccontextmanager
+    async def _admitted(self, tenant: str) -> AsyncIterator[Meter]:
+        """Hold a slot of the tenant under its timeout; yield the query's meter."""
+        meter = current_meter.get() or Meter(self._clock)
+        with ExitStack() as queued:
+            queued.enter_context(meter.waiting())
+            async with self.deadline(tenant), self.executor.admitted(tenant):
+                queued.close()
+                yield meter
 
     async def scan(self, context: QueryContext, leaf: LeafScan) -> LeafOutcome:
         """Select, plan and execute one leaf; its evaluator then holds the result."""

@@ -47,6 +47,7 @@ class Ownership:
 
 
 EVERYTHING = Ownership(1.0, np.zeros(1, np.uint32), np.ones(1, np.bool_))
+NOTHING = Ownership(0.0, np.zeros(1, np.uint32), np.zeros(1, np.bool_))
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-/** The admin view: status, refused lines, storage, volume, deletes and rules. */
+/** The admin view: status, queries, tenants, refused lines, storage, volume, deletes and rules. */
 
 import { pointsOf, request, requestLoki, totalOf } from "./api.js";
 import { nameOf, sparkOf } from "./chart.js";
@@ -13,6 +13,7 @@ import { NAMESPACE, removeGroup } from "./rules.js";
 import { go, state } from "./state.js";
 import { ingestersOf, statusOf } from "./status.js";
 import { clockOf, countOf, dayOf, durationOf, nsOf, sizeOf } from "./time.js";
+import { queriesOf, tenantsOf } from "./usage.js";
 
 const STREAMS_MAX = 15;
 const USAGE_ROWS_MAX = 30;
@@ -24,10 +25,11 @@ const tableOr = (text, heads, rows) => (rows.length ? tableOf(heads, rows) : not
 /** @type {Record<string, (range: TimeRange, signal: AbortSignal, redraw: Function) => Promise<any>>} */
 const PARTS = {
   Status: statusOf,
+  Queries: queriesOf,
+  Tenants: tenantsOf,
   "Refused lines": refusalsOf,
   "Ingesters of this tenant": ingestersOf,
   "Storage by service": serviceUsage,
-  "Storage by tenant": tenantUsage,
   "Largest streams": volumes,
   "Streams with most labels": labels,
   Deletes: deletes,
@@ -50,7 +52,7 @@ export function drawAdminView(host, range, signal) {
         },
       );
     redraw();
-    const isWide = draw === statusOf || draw === refusalsOf;
+    const isWide = [statusOf, queriesOf, tenantsOf, refusalsOf].includes(draw);
     return el(
       isWide ? "section.part.wide" : "section.part",
       { "aria-label": title },
@@ -69,22 +71,14 @@ function errorMessageOf({ status, message }) {
 
 async function serviceUsage(_, signal) {
   const open = (name) => go({ view: "lines", query: withMatcher(ALL, "service_name", "=", name) });
-  return usageOf("service", await requestLoki("usage", {}, { signal }), open);
-}
-
-async function tenantUsage(_, signal) {
-  const { data, warnings = [] } = await request("usage", {}, { signal });
-  return [...usageOf("tenant", data, (tenant) => go({ tenant })), ...warnings.map(note)];
-}
-
-function usageOf(heading, items, open) {
+  const items = await requestLoki("usage", {}, { signal });
   const total = items.reduce((sum, { storedBytes }) => sum + storedBytes, 0);
   if (!total) return [note("The bucket has no lines yet. Ingesters hold new lines until a flush.")];
   const rows = items
     .slice(0, USAGE_ROWS_MAX)
     .map(({ name, storedBytes, lineBytes, lines }) => [
       name ? link(name, () => open(name)) : "none",
-      (heading === "service" ? "~" : "") + sizeOf(storedBytes),
+      `~${sizeOf(storedBytes)}`,
       percentOf(storedBytes / total),
       sizeOf(lineBytes),
       countOf(lines),
@@ -92,7 +86,7 @@ function usageOf(heading, items, open) {
   const more = items.length > rows.length ? ` The largest ${rows.length} of ${items.length}:` : "";
   return [
     note(`${sizeOf(total)} of flushed lines, of all times, without the index.${more}`),
-    tableOf([heading, "stored", "share", "as text", "lines"], rows),
+    tableOf(["service", "stored", "share", "as text", "lines"], rows),
   ];
 }
 

@@ -14,6 +14,8 @@ const AHEAD_MS = 600_000;
 const BACKLOG = 100;
 const PAGE = 1_000;
 const RETRY_MS = 1_000;
+/** The close code of a tail that someone has cancelled or blocked. */
+const STOPPED = 1008;
 const RATE_S = 5;
 const REFUSED =
   "Queries work, but the WebSocket connection for live lines is refused. A proxy in front of the store" +
@@ -188,8 +190,12 @@ export async function follow(list, bar, query, signal) {
         socket.close();
       }
     };
-    socket.onclose = async ({ reason }) => {
+    socket.onclose = async ({ code, reason }) => {
       signal.removeEventListener("abort", end);
+      if (code === STOPPED) {
+        rate.dataset.why = rate.textContent = "stopped";
+        return warn(reason);
+      }
       rate.dataset.why = rate.textContent = `${reason || "interrupted"}; reconnecting`;
       // Warn only on the second refused WebSocket: the first may just mean a server restart.
       const failure = await probe().then(

@@ -570,6 +570,44 @@ class ReleaseStreamsResponse(msgspec.Struct):
     count: int
 
 
+class Question(msgspec.Struct):
+    """What the process with the key `asker` asks; see `cluster.status.surveys`."""
+
+    topic: str
+    body: msgspec.Raw
+    seconds_max: float
+    asker: str
+
+
+class Answer(msgspec.Struct):
+    """The answer of the process with this `ProcessStatus.key`, or its error."""
+
+    key: str
+    body: msgspec.Raw = msgspec.Raw(b"null")
+    error: str = ""
+
+
+class Answers(msgspec.Struct):
+    answers: list[Answer]
+
+
+class ListenRequest(msgspec.Struct):
+    """Wait for the questions to the process with this key."""
+
+    key: str
+
+
+class Questions(msgspec.Struct):
+    """Questions by the number that the reply to each must have."""
+
+    questions: dict[int, Question]
+
+
+class Reply(msgspec.Struct):
+    number: int
+    answer: Answer
+
+
 REQUESTS: Mapping[str, type[Any]] = {
     "PushGroup": GroupRequest,
     "Loads": LoadReport,
@@ -591,6 +629,9 @@ REQUESTS: Mapping[str, type[Any]] = {
     "Status": StatusRequest,
     "RelayStatus": ProcessStatus,
     "ReleaseStreams": ReleaseStreamsRequest,
+    "Survey": Question,
+    "Listen": ListenRequest,
+    "Reply": Reply,
 }
 """The methods that processes call on each other, with the header of each request."""
 

@@ -229,11 +229,18 @@ class WorkerPool:
 
     async def synchronize(self, wait_s_max: float | None = None) -> None:
         """Wait until all workers know the mirror's values, and of delete requests."""
+        self.send_changes()
+        if self._updates:
+            await asyncio.wait(self._updates, timeout=wait_s_max)
+
+    def send_changes(self) -> None:
         values = self._mirror.values()
         for worker in self._started.values():
             self._send_changes(worker, values)
-        if self._updates:
-            await asyncio.wait(self._updates, timeout=wait_s_max)
+
+    def links(self) -> list[Link]:
+        """Return the links to all workers that may run requests."""
+        return [each.link for each in self._started.values()]
 
     async def metrics(self) -> Totals:
         """Return the metrics of all processes; the last ones of a slow worker."""

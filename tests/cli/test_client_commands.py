@@ -344,7 +344,9 @@ def test_compact_prints_the_result_and_fails_if_a_day_has_a_problem(server, run)
     server.responses["/compactor/run"] = {"days": [day], "set_aside": []}
 
     assert run("compact", "--closed") == (0, json.dumps(day) + "\n", "")
-    assert server.requests == [("/compactor/run", {"closed": "true"})]
+    assert server.requests == [
+        ("/compactor/run", {"closed": "true", "cluster": "true"})
+    ]
 
     day["problem"] = "no space"
     assert run("compact")[0] == 1

@@ -8,16 +8,19 @@ from typing import Annotated, Any
 from fastapi import APIRouter, Query
 from starlette.responses import HTMLResponse, Response
 
-from loki_py.api.dependencies import TheCompactor
+from loki_py.api.dependencies import TheCompactor, compactor_of, status_of
 from loki_py.api.http.pages import page_of
 from loki_py.api.http.parameters import switch
 from loki_py.api.http.requests import LokiRequest
 from loki_py.api.http.responses import EncodedResponse, json_response
 from loki_py.api.route import GET_POST, ActionRoute, LokiRoute
-from loki_py.compaction.service import Compactor
+from loki_py.api.topics import COMPACT, Compaction, compacted, problems_of
+from loki_py.errors import Unavailable
 
 router = APIRouter(route_class=LokiRoute)
 actions = APIRouter(route_class=ActionRoute)
+rounds = APIRouter(route_class=ActionRoute)
+"""Every process has these routes, since they can act on the whole cluster."""
 
 
 Closed = Annotated[
@@ -32,23 +35,37 @@ Upgrade = Annotated[
 ]
 
 
-@actions.api_route("/compactor/run", methods=GET_POST)
+Everywhere = Annotated[
+    bool,
+    switch("cluster", default=False),
+    Query(description="`true`: at all compactors, not only here. Default: false."),
+]
+
+
+@rounds.api_route("/compactor/run", methods=GET_POST)
 async def run(
-    compactor: TheCompactor, *, closed: Closed = False, upgrade: Upgrade = False
+    request: LokiRequest,
+    *,
+    closed: Closed = False,
+    upgrade: Upgrade = False,
+    cluster: Everywhere = False,
 ) -> EncodedResponse:
     """Run all compaction work that is due, and respond with a report when finished."""
-    days = [*map(asdict, await compactor.run(closed=closed, upgrades=upgrade))]
-    return json_response({"days": days, **_problems(compactor)})
+    asked = Compaction(closed, upgrade, is_dry=False)
+    return await _report_of(request, asked, is_everywhere=cluster)
 
 
-@actions.api_route("/compactor/plan", methods=GET_POST)
+@rounds.api_route("/compactor/plan", methods=GET_POST)
 async def plan(
-    compactor: TheCompactor, *, closed: Closed = False, upgrade: Upgrade = False
+    request: LokiRequest,
+    *,
+    closed: Closed = False,
+    upgrade: Upgrade = False,
+    cluster: Everywhere = False,
 ) -> EncodedResponse:
     """List the objects that a run would remove, and why; nothing is changed."""
-    planned, failed = await compactor.preview(closed=closed, upgrades=upgrade)
-    objects, days = [asdict(each) for each in planned], [asdict(w) for w in failed]
-    return json_response({"objects": objects, "days": days, **_problems(compactor)})
+    asked = Compaction(closed, upgrade, is_dry=True)
+    return await _report_of(request, asked, is_everywhere=cluster)
 
 
 @actions.api_route("/compactor/confirm", methods=["POST"], status_code=204)
@@ -68,7 +85,7 @@ async def standing(request: LokiRequest, compactor: TheCompactor) -> Response:
         "running": [{"tenant": tenant, "day": ""} for tenant in running],
         "due": [{"tenant": tenant, "day": ""} for tenant in due],
         "done": [asdict(work) for work in progress.done],
-        **_problems(compactor),
+        **problems_of(compactor),
     }
     if (backend := request.backends.compactor) and backend.sinks:
         shown["clickhouse"] = [row for sink in backend.sinks for row in sink.status()]
@@ -77,14 +94,22 @@ async def standing(request: LokiRequest, compactor: TheCompactor) -> Response:
     return HTMLResponse(_page(shown))
 
 
-def _problems(compactor: Compactor) -> dict[str, list[dict[str, Any]]]:
-    return {
-        "held": [{"reason": reason} for reason in compactor.held()],
-        "set_aside": [
-            {"tenant": tenant, "day": day, "reason": reason}
-            for tenant, day, reason in compactor.set_aside()
-        ],
-    }
+async def _report_of(
+    request: LokiRequest, asked: Compaction, *, is_everywhere: bool
+) -> EncodedResponse:
+    if not is_everywhere:
+        return json_response(await compacted(await compactor_of(request), asked))
+    found = await (await status_of(request)).survey(COMPACT, asked)
+    # Other compactors have taken over the tenants of a member that is down.
+    found = found._replace(silent=[m for m in found.silent if m.presence != "down"])
+    warnings = found.warnings("if it is a compactor, its tenants are left out")
+    if not found.answers:
+        raise Unavailable("; ".join(warnings) or "no compactor runs")
+    lists: dict[str, list[Any]] = {"warnings": warnings} if warnings else {}
+    for name in found.answers[0]:
+        lists[name] = [row for each in found.answers for row in each.get(name, ())]
+    lists["held"] = [*{each["reason"]: each for each in lists["held"]}.values()]
+    return json_response(lists)
 
 
 def _page(shown: Mapping[str, Sequence[Mapping[str, object]]]) -> str:

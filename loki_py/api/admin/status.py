@@ -12,10 +12,13 @@ from loki_py.api.http.parameters import parse_duration
 from loki_py.api.http.requests import LokiRequest
 from loki_py.api.http.responses import EncodedResponse, data_response, json_response
 from loki_py.api.route import ActionRoute, LokiRoute
+from loki_py.api.topics import FLUSH
 from loki_py.cluster.protocols import WithWarnings
 from loki_py.config.limits import Limits
 from loki_py.config.units import print_time
 from loki_py.distributor.remedies import LIMITS, REMEDIES, UNKNOWN
+from loki_py.errors import Unavailable
+from loki_py.model.problems import listed
 from loki_py.model.refusals import Refusal
 
 router = APIRouter(route_class=LokiRoute)
@@ -46,6 +49,18 @@ async def all_refusals(request: LokiRequest, service: TheStatus) -> EncodedRespo
 async def tenant_ingesters(tenant: Tenant, service: TheStatus) -> EncodedResponse:
     """The ingesters that get the tenant's pushes, or may hold its unflushed lines."""
     return json_response({"ingesters": await service.ingesters_of(tenant)})
+
+
+@actions.post("/flush/all")
+async def flush_all(service: TheStatus) -> EncodedResponse:
+    """Flush all ingesters to the object store; respond when that is done."""
+    found = await service.survey(FLUSH, question=True)
+    found = found._replace(silent=[m for m in found.silent if m.share is not None])
+    flushed = sorted(found.answers)
+    if problems := found.warnings("lines there stay unflushed"):
+        done = [f"flushed: {listed(flushed)}"] if flushed else []
+        raise Unavailable("; ".join([*problems, *done]))
+    return data_response({"flushed": flushed})
 
 
 @actions.post("/accept_loss", status_code=204)

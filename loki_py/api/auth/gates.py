@@ -49,6 +49,11 @@ class Gate:
         may_read = self.access in {Access.READ, Access.KNOWN}
         return may_read and self.policy_use is not PolicyUse.READS_NO_STREAMS
 
+    @property
+    def is_query(self) -> bool:
+        """Whether its calls are listed and logged as queries."""
+        return self.policy_use is PolicyUse.FILTERS or self.name == "loki_api_v1_usage"
+
 
 def push_gate(access: Access = Access.WRITE, name: str = "") -> Gate:
     """Return the gate of a route that stores entries; selectors limit only reading."""

@@ -40,16 +40,6 @@ _RFC3339 = re.compile(
 )
 
 
-def parse_tags(header: str) -> dict[str, str]:
-    """Parse the header `X-Query-Tags: name=value,…`, ignoring malformed items."""
-    pairs = (part.partition("=") for part in header.split(","))
-    return {
-        name.strip().lower(): value.strip()
-        for name, equals, value in pairs
-        if equals and name.strip()
-    }
-
-
 def parse_time(text: str, *, default_ns: int) -> int:
     """Parse float seconds, an integer or an RFC 3339 time into unix nanoseconds.
 
@@ -241,7 +231,7 @@ async def times_of(
         start_ns = parse_time(start, default_ns=min(end_ns, now_ns) - since_ns)
     except ValidationFailed as error:
         raise ValidationFailed(f"could not parse '{name}' parameter: {error}") from None
-    request.times_ns = start_ns, end_ns
+    request.note_times(start_ns, end_ns)
     return Times(start_ns, end_ns)
 
 

@@ -6,6 +6,7 @@ both in the URL of a GET and in the form of a POST.
 
 import re
 from collections.abc import Iterable
+from contextlib import AbstractAsyncContextManager, ExitStack, nullcontext
 from dataclasses import dataclass
 from typing import Any
 from urllib.parse import parse_qsl
@@ -20,6 +21,7 @@ from loki_py.api.http.bodies import BodyReservation, BytesInFlight, read_body
 from loki_py.base.runtime.scheduler import Job
 from loki_py.errors import ValidationFailed
 from loki_py.model.labels import quote
+from loki_py.querier.running import RunningQuery
 
 FORM_TYPE = "application/x-www-form-urlencoded"
 BODY_BYTES_MAX = 10 << 20
@@ -36,6 +38,8 @@ RESPONSES_BYTES_MAX = 512 << 20
 
 Each response counts as at most half of this limit, however large it is.
 """
+
+LOGQL_PARAMETERS = {"query", "match", "match[]", "regexp", "id"}
 
 LISTENER = "loki_py.listener"
 """The key of the `ListenerState` in the scope of a request."""
@@ -82,16 +86,20 @@ class LokiRequest(Request):
         ended: why a tail has ended, for the audit log.
         right: aborts the response when the caller loses access.
         holding: the memory reservation for its response.
+        query: tracks it while it runs, if its route reads lines.
         job: charges the request's work on threads to the request's tenant.
+        until_sent: is closed when the response has ended.
     """
 
     parameters = Parameters()
     caller = Caller()
     times_ns: tuple[int, ...] = ()
     ended = ""
+    query: RunningQuery | None = None
     right: TokenWatch
     holding: BodyReservation
     job: Job
+    until_sent: ExitStack
 
     @property
     def listener(self) -> ListenerState:
@@ -110,6 +118,29 @@ class LokiRequest(Request):
     def query_params(self) -> QueryParams:
         """FastAPI reads the values of `Query` parameters from here."""
         return self.parameters
+
+    @property
+    def logql(self) -> str:
+        """What is searched for; a line for each of the LOGQL_PARAMETERS."""
+        pairs = self.parameters.multi_items()
+        return "\n".join(value for name, value in pairs if name in LOGQL_PARAMETERS)
+
+    def header_of(self, name: str) -> str:
+        """Return a header as UTF-8; Starlette decodes it as Latin-1."""
+        return self.headers.get(name, "").encode("latin-1").decode(errors="replace")
+
+    def note_times(self, start_ns: int, end_ns: int) -> None:
+        self.times_ns = start_ns, end_ns
+        if self.query is not None:
+            self.query.record.start_ns, self.query.record.end_ns = self.times_ns
+
+    def note_error(self, error: Exception) -> None:
+        if self.query is not None:
+            self.query.fail(error)
+
+    def stoppable(self) -> AbstractAsyncContextManager[None]:
+        """See `RunningQuery.stoppable`; other requests cannot be stopped."""
+        return nullcontext() if self.query is None else self.query.stoppable()
 
     def now_ns(self) -> int:
         """Return the current time in unix nanoseconds, from the process's clock."""

@@ -1,10 +1,10 @@
 """Send a response in slices while its client is there, and count the bytes."""
 
 import asyncio
-from collections.abc import Awaitable, Iterator, MutableMapping
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Iterator, MutableMapping
+from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any, TypeAlias, TypeVar
 
 from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
@@ -14,6 +14,7 @@ from loki_py.api.http.responses import EncodedResponse
 from loki_py.errors import ClientGone
 
 T = TypeVar("T")
+Stoppable: TypeAlias = Callable[[], AbstractAsyncContextManager[None]]
 
 SLICE_BYTES_MAX = 256 << 10
 """The maximum size of one write; the write timeout applies to each such slice."""
@@ -53,32 +54,40 @@ class Sent:
         return send_counted
 
 
-def in_slices(response: Response, token_watch: TokenWatch) -> Response:
+def in_slices(
+    response: Response, token_watch: TokenWatch, stoppable: Stoppable
+) -> Response:
     """Return the response, to be sent in slices if it is long.
 
     Args:
         token_watch: aborts the response with AccessDenied if the caller loses access.
+        stoppable: aborts it if its query is stopped.
     """
     batches = response.batches if isinstance(response, EncodedResponse) else None
     if batches is None and len(getattr(response, "body", b"")) <= SLICE_BYTES_MAX:
         return response
-    return _SlicedResponse(response, batches, token_watch)
+    return _SlicedResponse(response, batches, token_watch, stoppable)
 
 
 class _SlicedResponse(Response):
     """Sends a body, then batches; each is produced on a thread of the tenant."""
 
     def __init__(
-        self, whole: Response, batches: Iterator[bytes] | None, token_watch: TokenWatch
+        self,
+        whole: Response,
+        batches: Iterator[bytes] | None,
+        token_watch: TokenWatch,
+        stoppable: Stoppable,
     ) -> None:
         super().__init__(whole.body, whole.status_code)
         self.raw_headers = whole.raw_headers
         self._batches = batches
-        self._token_watch = token_watch
+        self._token_watch, self._stoppable = token_watch, stoppable
 
     async def __call__(self, _scope: Scope, receive: Receive, send: Send) -> None:
         with suppress(ClientGone):
-            await until_disconnect(receive, self._send_all(send))
+            async with self._stoppable():
+                await until_disconnect(receive, self._send_all(send))
 
     async def _send_all(self, send: Send) -> None:
         head = {"status": self.status_code, "headers": self.raw_headers}

@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import queue
 import threading
+from collections import defaultdict
 from collections.abc import Coroutine, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
@@ -29,6 +30,7 @@ from loki_py.api.push.bodies import PushCaps, reserve_decoded
 from loki_py.api.push.grpc_calls import cut_for_trailers
 from loki_py.api.push.grpc_server import STATUS_KEY, address_of
 from loki_py.api.push.handler import note_failure
+from loki_py.api.recorded_queries import record_of
 from loki_py.base.encoding.expansion import Expansion
 from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.base.runtime.logs import Throttle, logger_of
@@ -203,7 +205,7 @@ class FlightService:
                 raise ValidationFailed(f"over {POINTS_MAX} steps; choose a longer step")
             schema = schema_of(ticket.columns, is_metric=is_metric)
             yield encode_data(schema)
-            for message in self._exported(call, ticket, schema):
+            for message in self._exported(call, ticket, schema, rpc):
                 read.bytes += len(message)
                 yield message
 
@@ -264,12 +266,17 @@ class FlightService:
         await self.pushes[0].push(call.caller.tenant, batch, push_format=FORMAT)
 
     def _exported(
-        self, call: _AdmittedCall, ticket: _Ticket, schema: "pa.Schema"
+        self, call: _AdmittedCall, ticket: _Ticket, schema: "pa.Schema", rpc: Any
     ) -> Iterator[bytes]:
         """Yield the query's batches, then an empty batch that carries any warnings."""
         batches: queue.Queue[pa.RecordBatch | None] = queue.Queue(BATCHES_WAITING_MAX)
         request = RangeRequest(ticket.query, ticket.start, ticket.end, ticket.step, 1)
-        has_ended = threading.Event()
+        has_ended, headers = threading.Event(), defaultdict(str, _headers_of(rpc))
+        address = address_of(rpc.peer())
+        record = record_of(
+            call.caller, _GET.name, ticket.query, address, headers.__getitem__
+        )
+        record.start_ns, record.end_ns = ticket.start, ticket.end
 
         def send(batch: "pa.RecordBatch") -> None:
             while not has_ended.is_set():
@@ -281,10 +288,11 @@ class FlightService:
             assert self.querier is not None
             querier = self.querier.restricted_to(call.caller.policy)
             try:
-                with Job(call.caller.tenant):
-                    return await export(
-                        querier, call.caller.tenant, request, ticket.columns, send
-                    )
+                with Job(tenant := call.caller.tenant):
+                    async with self.context.queries.running(record):
+                        return await export(
+                            querier, tenant, request, ticket.columns, send
+                        )
             finally:
                 has_ended.set()
                 with contextlib.suppress(queue.Full):
@@ -295,6 +303,8 @@ class FlightService:
             while not (has_ended.is_set() and batches.empty()):
                 if self._is_stopping:
                     raise NotReady("the server is stopping")
+                if not rpc.is_active():
+                    raise ClientGone("the client has cancelled the export")
                 call.token_watch.check()
                 with contextlib.suppress(queue.Empty):
                     if (batch := batches.get(timeout=POLL_S)) is not None:

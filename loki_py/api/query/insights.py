@@ -19,7 +19,6 @@ from loki_py.api.http.parameters import (
     POSITIVE,
     OrderedTimes,
     parse_integer,
-    parse_tags,
     parse_time,
 )
 from loki_py.api.http.requests import LokiRequest
@@ -27,6 +26,7 @@ from loki_py.api.http.responses import EncodedResponse, data_response
 from loki_py.api.query.encode import CATEGORIZE_LABELS
 from loki_py.api.route import GET_POST, LokiRoute
 from loki_py.errors import ValidationFailed
+from loki_py.querier.blocking import parse_tags
 
 SAMPLE_MIN, SAMPLE_DEFAULT, SAMPLE_MAX = 100, 5_000, 20_000
 LIMIT_MAX = 1_000

@@ -15,7 +15,6 @@ from loki_py.api.http.parameters import (
     Step,
     parse_seconds_or_duration,
     parse_step,
-    parse_tags,
     parse_time,
 )
 from loki_py.api.http.requests import LokiRequest
@@ -33,6 +32,7 @@ from loki_py.logql.parser import parse_syntax
 from loki_py.logql.printer import pretty
 from loki_py.model.batch import total_bytes_of
 from loki_py.model.results import Streams
+from loki_py.querier.blocking import parse_tags
 from loki_py.querier.requests import InstantRequest, QueryResponse, RangeRequest
 
 router = APIRouter(route_class=FrequentRoute)
@@ -136,7 +136,7 @@ async def query_once(
         tags=parse_tags(request.headers.get(_TAGS_HEADER, "")),
         explain=explain,
     )
-    request.times_ns = params.time_ns, params.time_ns
+    request.note_times(params.time_ns, params.time_ns)
     return await _response_of(request, await queries.query(tenant, params))
 
 

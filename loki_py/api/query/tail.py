@@ -17,7 +17,7 @@ from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
 from loki_py.api.audited_requests import audit_request
-from loki_py.api.context import RECHECK_S, TokenWatch
+from loki_py.api.context import RECHECK_S
 from loki_py.api.dependencies import Tails, Tenant
 from loki_py.api.http.errors import TEXT_HEADERS, failure_of
 from loki_py.api.http.parameters import (
@@ -55,6 +55,9 @@ SEND_S_MAX = 15.0
 CLOSE_S_MAX = 1.0
 REASON_BYTES_MAX = 123
 """The size limit of the reason in a close frame."""
+
+POLICY_VIOLATION = 1008
+"""The close code of a tail that was stopped; our clients do not reconnect."""
 
 INTERNAL_ERROR = 1011
 SLOW_READER = f"slow reader: a frame waited {SEND_S_MAX:.0f} s"
@@ -156,7 +159,7 @@ async def _serve(
     Raises: RequestRejected if it has lost access, once the socket is closed.
     """
     sending = asyncio.create_task(_send_frames(tail, path, send))
-    access_lost = asyncio.create_task(_access_lost(request.right))
+    access_lost = asyncio.create_task(_access_lost(request))
     disconnected = asyncio.create_task(_disconnected(receive))
     tasks = {sending, access_lost, disconnected}
     try:
@@ -166,7 +169,9 @@ async def _serve(
             sending.cancel()
             reason = str(refusal) if refusal else sending.result()
             request.ended = reason or "no more entries"
-            await _close(reason, send)
+            await _close(
+                reason, send, is_final=bool(request.query and request.query.stopped)
+            )
             if refusal:
                 raise refusal
     finally:
@@ -175,14 +180,15 @@ async def _serve(
         await asyncio.wait(tasks)
 
 
-async def _access_lost(token_watch: TokenWatch) -> RequestRejected:
-    """Wait until the client has lost access; return the refusal."""
-    while True:
-        await asyncio.sleep(RECHECK_S)
-        try:
-            token_watch.check_now()  # a timer may fire just before `check` is due
-        except RequestRejected as error:
-            return error
+async def _access_lost(request: LokiRequest) -> RequestRejected:
+    """Wait until the client has lost access, or the tail is stopped; return why."""
+    try:
+        async with request.stoppable():
+            while True:
+                await asyncio.sleep(RECHECK_S)
+                request.right.check_now()  # a timer may fire just before `check` is due
+    except RequestRejected as error:
+        return error
 
 
 async def _send_frames(tail: TailSession, path: str, send: Send) -> str:
@@ -218,15 +224,13 @@ async def _send_text(text: str, send: Send) -> None:
         raise ClientGone("client closed the connection") from None
 
 
-async def _close(reason: str, send: Send) -> None:
-    text = reason
+async def _close(reason: str, send: Send, *, is_final: bool) -> None:
+    text, code = reason, POLICY_VIOLATION if is_final else INTERNAL_ERROR
     if len(encoded := reason.encode()) > REASON_BYTES_MAX:
         text = encoded[: REASON_BYTES_MAX - 3].decode("utf-8", "ignore") + "..."
     with contextlib.suppress(OSError):  # disconnected, or the close timed out too
         async with asyncio.timeout(CLOSE_S_MAX):
-            await send(
-                {"type": "websocket.close", "code": INTERNAL_ERROR, "reason": text}
-            )
+            await send({"type": "websocket.close", "code": code, "reason": text})
 
 
 async def _disconnected(receive: Receive) -> None:

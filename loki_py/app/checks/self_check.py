@@ -21,11 +21,13 @@ from loki_py.base.time_units import HOUR_NS, MINUTE_NS, NS_PER_S
 from loki_py.cluster.status.ring_status import ClusterStatus
 from loki_py.compaction.service import Compactor
 from loki_py.config.units import print_duration
+from loki_py.distributor.rate_limits import Rates
 from loki_py.errors import ObjectNotFound, Unavailable
 from loki_py.ingester.service import Ingester
 from loki_py.model.losses import Loss
 from loki_py.model.problems import Kind
 from loki_py.model.process_status import CompactorStatus, DiskUsage, ProcessStatus
+from loki_py.model.tenant_loads import RATE, REPORTED_RATIO, STREAMS
 from loki_py.ruler.store import RuleStore
 from loki_py.storage.filesystem import UNFINISHED_FOLDER
 from loki_py.storage.identity import FOLDER, CheckedStore
@@ -68,6 +70,7 @@ class SelfCheck:
     reload_errors: Mapping[str, str]
     cluster_status: Callable[[], ClusterStatus]
     tenancy_problem: Callable[[], str]
+    rates: Rates
     probes: dict[str, Probe] = field(init=False)
     _disks: tuple[DiskUsage, ...] = ()
 
@@ -101,7 +104,18 @@ class SelfCheck:
             compactor=self._compactor_status(),
             refusals=tuple(self.base.refusals.recent()),
             losses=tuple(islice(self._losses(), LOSSES_MAX)),
+            limit_ratios=self.limit_ratios(),
         )
+
+    def limit_ratios(self) -> dict[str, dict[str, float]]:
+        """See `ProcessStatus.limit_ratios`."""
+        rates = {tenant: each.ratio for tenant, each in self.rates.current().items()}
+        ingester = self.ingester if self.ingester and self.ingester.is_running else None
+        streams = ingester.stream_ratios(REPORTED_RATIO) if ingester else {}
+        return {
+            limit: {n: round(r, 4) for n, r in ratios.items() if r >= REPORTED_RATIO}
+            for limit, ratios in ((RATE, rates), (STREAMS, streams))
+        }
 
     def problems(self) -> dict[str, str]:
         """Return the cause of each problem by its kind."""

@@ -22,6 +22,7 @@ from loki_py.base.runtime.scheduler import FairSemaphore
 from loki_py.deletion.active import AcceptedRetentions
 from loki_py.distributor.rate_limits import Rates
 from loki_py.distributor.refusal_log import RefusalLog
+from loki_py.querier.history import QueryHistory
 from loki_py.querier.tail.service import TailSlots
 from loki_py.wire.label_cache import LabelCache
 from loki_py.workers.link import Link
@@ -32,7 +33,8 @@ from loki_py.workers.reads import ReadCalls
 from loki_py.workers.requests import RequestCalls
 from loki_py.workers.tails import FeedCalls
 
-IS_RUNNING, QUERIERS, OWN_QUERIER = "is running", "queriers", "own querier"
+IS_RUNNING, OVERRIDES = "is running", "overrides"
+QUERIERS, OWN_QUERIER = "queriers", "own querier"
 """Names in the mirror."""
 
 
@@ -52,7 +54,7 @@ def with_pool(base: Base) -> Base:
 def mirror_settings(base: Base, log_level: LogLevel) -> None:
     """Add what can change while the store runs; `security` adds tokens and keys."""
     mirror, tenancy = base.mirror, base.tenancy
-    mirror.add_files("overrides", base.overrides)
+    mirror.add_files(OVERRIDES, base.overrides)
     mirror.add("log level", lambda: log_level.name, log_level.set)
     mirror.add("tenancy", lambda: tenancy.record, tenancy.follow)
 
@@ -78,6 +80,7 @@ def serve_workers(
         return [each.instance_id for each in peers]
 
     mirror_settings(base, process.log_level)
+    base.overrides.on_change.append(pool.send_changes)
     base.mirror.add(IS_RUNNING, lambda: process.lifecycle.is_running)
     base.mirror.add(QUERIERS, queriers)
     base.mirror.add(OWN_QUERIER, lambda: ingesters.shards and ingesters.shards.own_id)
@@ -90,6 +93,7 @@ def serve_workers(
         link.serve(FairSemaphore, ingesters.executor.slots)
         link.serve(TailSlots, ingesters.tail_slots)
         link.serve(RefusalLog, base.refusals)
+        link.serve(QueryHistory, base.history)
         link.serve(TenancyKeeper, base.tenancy.keeper)
         link.serve(AcceptedRetentions, retentions)
         link.serve(AuditLog, security.api.audit)

@@ -20,7 +20,13 @@ from loki_py.api.query.routers import READS
 from loki_py.api.server.application import ApiServer
 from loki_py.app.base import Base
 from loki_py.app.checks.limit_checks import overrides_of
-from loki_py.app.children.pool import IS_RUNNING, OWN_QUERIER, QUERIERS, mirror_settings
+from loki_py.app.children.pool import (
+    IS_RUNNING,
+    OVERRIDES,
+    OWN_QUERIER,
+    QUERIERS,
+    mirror_settings,
+)
 from loki_py.app.deletion import deletion_of
 from loki_py.app.distributor import distributor_component
 from loki_py.app.environment import Environment
@@ -42,6 +48,9 @@ from loki_py.errors import ConfigInvalid
 from loki_py.ingester.flush.flusher import Flusher
 from loki_py.model.backfill import BACKFILL_PATH
 from loki_py.querier.exec.shards import QueryShards
+from loki_py.querier.history import QueryHistory
+from loki_py.querier.running import RunningQueries
+from loki_py.querier.service import Querier
 from loki_py.querier.tail.service import TailSlots
 from loki_py.workers.link import Link
 from loki_py.workers.metrics import Samples, samples_of
@@ -50,7 +59,7 @@ from loki_py.workers.panels import PanelCalls, PanelRouter
 from loki_py.workers.pool import Setup, Worker, WorkerCalls
 from loki_py.workers.pushes import MainSink
 from loki_py.workers.quotas import QuotaTable
-from loki_py.workers.reads import MainSource, ReadCalls, RelayedPeer
+from loki_py.workers.reads import MainSource, ReadCalls, RelayedPeer, View
 from loki_py.workers.references import References
 from loki_py.workers.requests import WorkerFront
 from loki_py.workers.scans import ScanCalls, ScanDelegates
@@ -88,8 +97,8 @@ class WiredWorker:
         self._reads = reads = ReadPath(
             base, ingesters, deletion_of(base, None), self._main_reads.note_vanished
         )
-        self._panels = _panel_calls_of(ingesters, reads)
-        router = PanelRouter(setup.number, self._peers)
+        self._queriers = _queriers_of(ingesters, reads)
+        router = PanelRouter(setup.number, self._peers, base.clock)
         querier = querier_component(base, ingesters, reads, router.forward)
         supervisor = Supervisor(base.registry, lambda _: self.stop())
         services, pushes = {"supervisor": supervisor, **querier.services}, {}
@@ -122,12 +131,13 @@ class WiredWorker:
         main.serve(PackCalls, self._packs)
         calls: WorkerCalls = self
         main.serve(WorkerCalls, calls)
+        main.serve(RunningQueries, base.queries)
         self._serve_scans(main)
 
     def link_to(self, number: int) -> Link:
         """Return a link for another worker, which the caller connects."""
         link = Link()
-        link.serve(PanelCalls, self._panels)
+        link.serve(PanelCalls, PanelCalls(link, self._queriers, self.base.clock))
         self._serve_scans(link)
         self._tasks.start(self._use(number, link))
         return link
@@ -144,6 +154,8 @@ class WiredWorker:
 
     async def update(self, changed: Mapping[str, object]) -> None:
         self.base.mirror.apply(changed)
+        if OVERRIDES in changed:
+            self.base.queries.stop_blocked(self.base.overrides)
 
     async def samples(self) -> Samples:
         return samples_of(self.base.registry)
@@ -209,6 +221,7 @@ def _base_of(setup: Setup, main: Link, environment: Environment) -> Base:
         return main.submit(main.proxy(ReadCalls).check_store()).result()
 
     store = store_of(config, environment, registry, check_in_main=check_in_main)
+    history = main.proxy(QueryHistory)
     return Base(
         config=config,
         roles=setup.roles & {"distributor", "querier"},
@@ -219,6 +232,8 @@ def _base_of(setup: Setup, main: Link, environment: Environment) -> Base:
         store=store,
         ledger=ledger_of(config, store, environment.clock),
         refusals=main.proxy(RefusalLog),
+        history=history,
+        queries=RunningQueries(environment.clock, setup.instance_id, history.note),
         tenancy=replace(tenancy_for(config), keeper=main.proxy(TenancyKeeper)),
         loop_lag=LoopLag(registry),
         mirror=Mirror(dict(setup.mirrored)),
@@ -227,10 +242,10 @@ def _base_of(setup: Setup, main: Link, environment: Environment) -> Base:
     )
 
 
-def _panel_calls_of(ingesters: Ingesters, reads: ReadPath) -> PanelCalls:
+def _queriers_of(ingesters: Ingesters, reads: ReadPath) -> Mapping[View, Querier]:
     querier = reads.new_querier(reads.limits, shards=ingesters.shards)
     allowing_partial = querier.allowing_partial(ingesters.partial_source)
-    return PanelCalls({"complete": querier, "partial": allowing_partial})
+    return {"complete": querier, "partial": allowing_partial}
 
 
 def _front_of(

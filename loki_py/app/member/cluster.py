@@ -99,10 +99,15 @@ class Cluster:
         return all(LEDGERS in each.reads for each in compactors)
 
     def ask(
-        self, ingester: InstanceDesc, method: str, request: object, kind: type[Header]
+        self,
+        ingester: InstanceDesc,
+        method: str,
+        request: object,
+        kind: type[Header],
+        seconds_max: float,
     ) -> Awaitable[Header]:
         """Make a status call to an ingester in another process."""
-        return self.pool.peer_of(ingester).ask(method, request, kind)
+        return self.pool.peer_of(ingester).ask(method, request, kind, seconds_max)
 
     async def accept(self, loss_id: str) -> None:
         """Accept a possible loss, or with "store" accept our store."""

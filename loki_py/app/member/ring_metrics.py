@@ -45,7 +45,12 @@ _OF_STATUS: Mapping[str, tuple[str, Callable[[ClusterStatus], float]]] = {
 }
 
 
-def register_ring_metrics(registry: CollectorRegistry, rings: Rings) -> None:
+def register_ring_metrics(
+    registry: CollectorRegistry, rings: Rings, replication_factor: int
+) -> None:
+    Metrics(registry, "loki_").gauge(
+        "distributor_replication_factor", "How many ingesters get each stream."
+    ).set(replication_factor)
     members = Metrics(registry, "loki_").gauge(
         "ring_members",
         "Instances in a ring by state; Unhealthy if the last heartbeat is too old.",

@@ -10,7 +10,7 @@ from loki_py.cluster.transport.pool import IngesterPool
 from loki_py.distributor.rate_limits import RateLimiter
 from loki_py.distributor.routing import Router
 from loki_py.ingester.service import Ingester
-from loki_py.ring.lookup import EVERYTHING, Ownership
+from loki_py.ring.lookup import EVERYTHING, NOTHING, Ownership
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -23,11 +23,15 @@ class Routing:
     load: OwnLoad
     rate_limiter: RateLimiter
 
-    def ownership(self, tenant: str, shard_size: int) -> Ownership:
-        """Return which of a tenant's streams we own; all if the ring assigns none."""
+    def ownership(self, tenant: str, shard_size: int | None) -> Ownership:
+        """Return which of a tenant's streams we own; see `AdmissionRules`.
+
+        If a push arrives although the ring assigns us nothing, all streams count.
+        """
         ring = self.rings.ingesters.write_table()
         shard = self.router.shard_of(ring, tenant, shard_size)
-        return shard.ownership_of(self.rings.own.instance_id) or EVERYTHING
+        owned = shard.ownership_of(self.rings.own.instance_id)
+        return owned or (NOTHING if shard_size is None else EVERYTHING)
 
 
 def routing_of(base: Base, rings: ProcessRings) -> Routing:

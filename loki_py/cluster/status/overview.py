@@ -12,8 +12,9 @@ from loki_py.config.units import print_duration
 from loki_py.holders.affected import Affected
 from loki_py.holders.repairs import WAY_BACK
 from loki_py.model.losses import Loss
-from loki_py.model.problems import KINDS, Kind, Problem, in_order, listed
+from loki_py.model.problems import KINDS, NAMES_MAX, Kind, Problem, in_order, listed
 from loki_py.model.process_status import CompactorStatus, DiskUsage, ProcessStatus
+from loki_py.model.tenant_loads import near_limits
 from loki_py.ring.lookup import quorum_of
 
 
@@ -93,6 +94,9 @@ def overview_of(
     absent = [each for each in members if each.name not in explained]
     problems += _absences(absent, answers, cluster)
     problems += _reported(statuses, cluster)
+    if near := near_limits(status.limit_ratios for _, status in statuses):
+        more = [f"and {len(near) - NAMES_MAX} more"] * (len(near) > NAMES_MAX)
+        problems.append(Problem.of(Kind.LIMIT_NEAR, "; ".join(near[:NAMES_MAX] + more)))
     kinds = {each.kind for each in problems}
     parts = _parts_of(cluster, shown, [status for _, status in statuses], kinds)
     problems = in_order(_with_effect(problems, affected))

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from loki_py.base.runtime.tasks import TaskService
 from loki_py.base.time_units import NS_PER_S
 from loki_py.cluster.status.calls import RELAY_NS, OwnProcess
-from loki_py.cluster.status.service import Ask
+from loki_py.cluster.status.surveys import CALL_S_MAX, Ask
 from loki_py.errors import LokiError
 from loki_py.model.process_status import ProcessStatus
 from loki_py.ring.desc import InstanceDesc
@@ -43,7 +43,7 @@ class StatusRelay(TaskService):
 
     async def _send(self, ingester: InstanceDesc, status: ProcessStatus) -> bool:
         try:
-            await self.ask(ingester, "RelayStatus", status, wire.Done)
+            await self.ask(ingester, "RelayStatus", status, wire.Done, CALL_S_MAX)
         except LokiError:  # whoever asks for the status notices the absence
             return False
         return True

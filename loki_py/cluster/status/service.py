@@ -1,4 +1,4 @@
-"""Ask all processes for their status, refusals or tenants, or to release streams.
+"""Ask all processes for their status, refusals or tenants, or put a survey to them.
 
 A single process uses the same code, with itself as the only member. Used on one event
 loop.
@@ -7,30 +7,48 @@ loop.
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, Protocol
+from typing import Any, Generic, NamedTuple, TypeVar
+
+import msgspec
 
 from loki_py.cluster.protocols import WithWarnings
 from loki_py.cluster.status.calls import OwnProcess, StatusCalls
 from loki_py.cluster.status.members import ListedMember
 from loki_py.cluster.status.overview import Answers, Overview, overview_of
 from loki_py.cluster.status.ring_status import ClusterStatus
+from loki_py.cluster.status.surveys import CALL_S_MAX, Ask, Surveys, Topic
 from loki_py.cluster.status.tenants import TenantIngester, TenantsStatus
 from loki_py.errors import LokiError
 from loki_py.model.problems import listed
 from loki_py.model.refusals import Refusal, summed
-from loki_py.ring.desc import InstanceDesc
 from loki_py.wire import messages as wire
 from loki_py.wire.messages import Header
+
+Q = TypeVar("Q")
+A = TypeVar("A")
+
+SURVEY_MARGIN_S = 1.0
+"""An ingester may take this much longer than the processes that answer through it."""
 
 _NOT_RELAYED = "it has not reported to any ingester that responds"
 
 
-class Ask(Protocol):
-    """Calls an ingester in another process. Raises: LokiError, within seconds."""
+class Surveyed(NamedTuple, Generic[A]):
+    """The outcome of a survey.
 
-    def __call__(
-        self, ingester: InstanceDesc, method: str, request: Any, kind: type[Header], /
-    ) -> Awaitable[Header]: ...
+    Attributes:
+        answers: of the processes that the topic concerns.
+        errors: of those that have failed to answer.
+        silent: those that have not responded, whether or not it concerns them.
+    """
+
+    answers: list[A]
+    errors: list[str]
+    silent: list[ListedMember]
+
+    def warnings(self, consequence: str) -> list[str]:
+        absent = [each.name for each in self.silent]
+        return [*self.errors, *_warnings_of(absent, consequence)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +66,7 @@ class StatusService:
     calls: StatusCalls
     own_member: ListedMember
     accept_loss: Callable[[str], Awaitable[None]]
+    surveys: Surveys
     listed_members: Callable[[], Sequence[ListedMember]] = tuple
     cluster_status: Callable[[], ClusterStatus] = ClusterStatus
     ask: Ask | None = None
@@ -98,6 +117,28 @@ class StatusService:
         warnings = _warnings_of(absent, "streams there still count")
         return WithWarnings(max(counts.values()), warnings)
 
+    async def survey(self, topic: Topic[Q, A], question: Q) -> Surveyed[A]:
+        """Return the answers of all processes, ours included."""
+        members, body = self._members(), msgspec.Raw(msgspec.json.encode(question))
+        request = wire.Question(topic.name, body, topic.seconds_max, self.surveys.key)
+        seconds_max = topic.seconds_max + SURVEY_MARGIN_S
+        own, (responses, _) = await asyncio.gather(
+            self.surveys.answers_to(request),
+            self._ask_all(members, "Survey", request, wire.Answers, seconds_max),
+        )
+        found = {a.key: a for each in (*responses.values(), own) for a in each.answers}
+        names = {each.key: each.name for each in members}
+        given = (each.body for each in found.values() if bytes(each.body) != b"null")
+        return Surveyed(
+            [msgspec.json.decode(each, type=topic.answer) for each in given],
+            [
+                f"{names.get(k, k)}: {each.error}"
+                for k, each in found.items()
+                if each.error
+            ],
+            [each for each in members if each.key not in found],
+        )
+
     def _members(self) -> Sequence[ListedMember]:
         members = self.listed_members()
         is_listed = any(each.key == self.own_member.key for each in members)
@@ -125,6 +166,7 @@ class StatusService:
         method: str,
         request: Any,
         kind: type[Header],
+        seconds_max: float = CALL_S_MAX,
     ) -> tuple[dict[str, Header], dict[str, str]]:
         """Call the other ingesters; return their responses and errors by key."""
         responses: dict[str, Header] = {}
@@ -133,7 +175,9 @@ class StatusService:
         async def ask_one(member: ListedMember) -> None:
             assert self.ask is not None
             try:
-                response = await self.ask(member.desc, method, request, kind)
+                response = await self.ask(
+                    member.desc, method, request, kind, seconds_max
+                )
             except LokiError as error:
                 prefix = f"ingester {member.name}: "
                 errors[member.key] = str(error).removeprefix(prefix)

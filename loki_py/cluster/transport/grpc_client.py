@@ -61,9 +61,6 @@ LONG_CALLS_S_MAX = {
 }
 """Deadlines, in seconds, for the methods that may outlast the configured deadline."""
 
-STATUS_S_MAX = 3.0
-"""How long a status call waits, so that a member that hangs delays it little."""
-
 RELEASE_S = 0.2
 """How long session releases are collected before they are sent in one call."""
 
@@ -178,12 +175,14 @@ class GrpcIngester:
                 request, timeout=timeout_s, metadata=[*self._callee, self._probed]
             )
 
-    async def ask(self, method: str, request: Any, kind: type[Header]) -> Header:
+    async def ask(
+        self, method: str, request: Any, kind: type[Header], timeout_s: float
+    ) -> Header:
         """Make a status call; it is served even if our ring is outdated."""
         data = encode_message(request)
         with failures_of(self.instance_id):
             call = self._methods[method]
-            response = await call(data, timeout=STATUS_S_MAX, metadata=[*self._callee])
+            response = await call(data, timeout=timeout_s, metadata=[*self._callee])
             return decode_message(response, kind)[0]
 
     async def push(self, group: GroupBatch, _: OnDecided | None = None) -> PushResult:

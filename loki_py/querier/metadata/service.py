@@ -6,6 +6,7 @@ They read the same sources as queries do, and wait in the same queues.
 import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import chain
 
 import numpy as np
 
@@ -15,6 +16,7 @@ from loki_py.cluster.protocols import WithWarnings
 from loki_py.config.limits import Overrides
 from loki_py.errors import QueryInvalid, RequestRejected
 from loki_py.logql import ast
+from loki_py.logql.exec.stream_table import COLUMNS_MAX
 from loki_py.logql.literals import TextInvalid, parse_float
 from loki_py.logql.parser import parse
 from loki_py.model.matchers import Matcher
@@ -240,10 +242,15 @@ class IndexQuerier:
 
 
 def _counts_of(series: StreamList) -> dict[str, int]:
-    values = {name: series.coded(name).used_values for name in sorted(series.names)}
+    if len(names := sorted(series.names)) > COLUMNS_MAX:
+        values: dict[str, set[str]] = {name: set() for name in names}
+        for name, value in chain.from_iterable(each.pairs for each in series):
+            values[name].add(value)
+        return {n: len(each) for n, each in values.items() if is_listed(n, each)}
+    columns = {name: series.coded(name).used_values for name in names}
     return {
         name: len(given)
-        for name, given in values.items()
+        for name, given in columns.items()
         if is_listed(name, given.to_pylist() if name not in _LISTED_LABELS else ())
     }
 

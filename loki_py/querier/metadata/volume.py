@@ -81,14 +81,15 @@ class VolumeCounter:
 
     Args:
         edges_ns: start of each time interval, ascending.
+        with_metadata: whether the bytes of structured metadata count.
     """
 
     by_line = False
     rollup_metadata: frozenset[str] = frozenset()
 
-    def __init__(self, edges_ns: Timestamps) -> None:
+    def __init__(self, edges_ns: Timestamps, *, with_metadata: bool = True) -> None:
         self.held_bytes = 0
-        self._edges_ns = edges_ns
+        self._edges_ns, self._with_metadata = edges_ns, with_metadata
         self._dense: dict[int, VolumePartial] = {}  # keyed by id(streams)
         self._sparse: list[VolumePartial] = []
 
@@ -98,7 +99,7 @@ class VolumeCounter:
 
     def map(self, batch: EntryBatch) -> VolumePartial:
         """Return the volumes of a batch; line bytes count if lines were read."""
-        sizes = batch.metadata_bytes()
+        sizes = batch.metadata_bytes() * self._with_metadata
         if batch.line is not None:
             sizes += batch.line_bytes()
         return self._part(batch.streams, batch.stream, batch.timestamp_ns, sizes, 1)
@@ -113,7 +114,7 @@ class VolumeCounter:
         self, streams: Sequence[LabelSet], rollups: Rollups
     ) -> VolumePartial:
         """Return the volumes of the entries that the rollups count."""
-        sizes = rollups.line_bytes + rollups.metadata_bytes
+        sizes = rollups.line_bytes + rollups.metadata_bytes * self._with_metadata
         return self._part(
             streams, rollups.stream, rollups.min_ns, sizes, rollups.entries
         )

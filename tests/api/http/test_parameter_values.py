@@ -8,10 +8,10 @@ from loki_py.api.http.parameters import (
     parse_duration,
     parse_limit,
     parse_seconds_or_duration,
-    parse_tags,
     parse_time,
 )
 from loki_py.errors import ValidationFailed
+from loki_py.querier.blocking import parse_tags
 
 S = 1_000_000_000
 
