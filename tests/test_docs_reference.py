@@ -7,9 +7,11 @@ from pathlib import Path
 
 import pytest
 import yaml
+from prometheus_client import generate_latest
 from public_names import described_paths, metrics_of
 
 from loki_py.api.auth.gates import access_of
+from loki_py.base.runtime.metrics import new_registry
 from loki_py.config import loki_keys
 from loki_py.config.limits import YAML_NAMES
 from loki_py.config.loader import known_keys, parse_config, print_config
@@ -172,13 +174,27 @@ def test_alerts_and_dashboard_group_only_by_existing_labels(metrics):
     assert grouped <= known
 
 
+def of_status(rule):
+    """A rate is the sum of all processes', so its alert cannot rest on one's status."""
+    is_of_limits = "loki_py_limit_ratio" in rule["expr"]
+    return 'loki_py_problems{kind="limit_near"}' if is_of_limits else rule["expr"]
+
+
+def test_alert_for_a_store_that_is_down_ignores_a_loki():
+    [group, _] = yaml.safe_load((GRAFANA / "alerts.yaml").read_text())["groups"]
+    [label] = re.findall(r'loki_build_info{(\w+)!=""}', group["rules"][0]["expr"])
+
+    assert f'{label}="' in generate_latest(new_registry("0")).decode()
+    assert label not in {"branch", "goarch", "goos", "goversion", "revision", "version"}
+
+
 def test_each_kind_of_problem_has_one_alert_and_is_documented_with_it():
     groups = yaml.safe_load((GRAFANA / "alerts.yaml").read_text())["groups"]
     rules = [rule for group in groups for rule in group["rules"]]
     alerts = [
         (found[1], rule["alert"], rule["labels"]["severity"])
         for rule in rules
-        if (found := re.search(r'loki_py_problems{kind="(\w+)"}', rule["expr"]))
+        if (found := re.search(r'loki_py_problems{kind="(\w+)"}', of_status(rule)))
     ]
     page = (DOCS / "reference/problems.md").read_text()
 

@@ -3,7 +3,7 @@ groups:
   - name: loki_py
     rules:
       - alert: LokiPyDown
-        expr: absent(loki_build_info) == 1
+        expr: absent(loki_build_info{pythonversion!=""}) == 1  # Loki's has goversion
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -333,6 +333,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A second tenant is refused.
+
+      - alert: LokiPyTenantNearLimit
+        expr: |
+          sum by (job, tenant, limit) (loki_py_limit_ratio{limit="rate"}) >= 0.8
+            or max by (job, tenant, limit) (loki_py_limit_ratio{limit="streams"}) >= 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.tenant }} uses {{ $value | humanizePercentage }} of its limit of
+            {{ $labels.limit }}.
 
       - alert: LokiPyWorkerEnded
         expr: max by (job) (loki_py_problems{kind="worker_ended"}) > 0
