@@ -47,6 +47,10 @@ _GROUP = re.compile(
 )
 """Matches the start of a capturing group, and constructs in which `(` is literal."""
 
+_ORDERED_BAR = "|[a&&b]|"
+"""`|` for patterns that capture. Rust turns `.*a|.*b` into `.*(?:a|b)`, which may match
+another part of a line. It does not if one alternative, as here, matches nothing."""
+
 FIRST_STEP_WORK = 25_000_000
 """The most bytes times weight of the pattern that is searched before the speed is
 known. At worst that takes a quarter of a second."""
@@ -71,15 +75,15 @@ def tokens_of(pattern: str) -> list[tuple[str, str]] | None:
     return tokens
 
 
-def rust_pattern(pattern: str) -> str | None:
+def rust_pattern(pattern: str, bar: str = "|") -> str | None:
     """Return a pattern that means in Rust what `pattern` means in RE2, or None."""
     if (tokens := tokens_of(pattern)) is None:
         return None
-    out = [_translated(*token) for token in tokens]
+    out = [_translated(*token, bar) for token in tokens]
     return None if None in out else "".join(filter(None, out))
 
 
-def _translated(kind: str, text: str) -> str | None:
+def _translated(kind: str, text: str, bar: str) -> str | None:
     match kind:
         case "class":
             body = re.sub(r"\\([dws])", lambda m: _PERL[m[1]], text)
@@ -88,6 +92,8 @@ def _translated(kind: str, text: str) -> str | None:
         case "perl":
             inverted = "^" if text[1].isupper() else ""
             return f"[{inverted}{_PERL[text[1].lower()]}]"
+        case "plain" if text == "|":
+            return bar
         case "boundary":
             return f"(?-u:{text})" if text == r"\b" else None
         case "escape" if text[1] in "\"'=,:;<>@!%`_ /":
@@ -101,7 +107,7 @@ class Regex:
 
     def __init__(self, pattern: str) -> None:
         self.pattern = pattern
-        self._rust = rust_pattern(pattern)
+        self._rust = rust_pattern(pattern, _ORDERED_BAR)
         tokens = tokens_of(pattern)
         self._trimmed = rust_pattern(trimmed(tokens).pattern) if tokens else self._rust
         self._pace = Pace(FIRST_STEP_WORK // max(weight_of(pattern), 1))

@@ -29,8 +29,12 @@ CASES_NIGHTLY = 5_000
 
 
 def batches_of(rng, entries):
-    """Return the entries in batches, cut at random places."""
-    rows = [(e.stream, e.timestamp_ns, e.line, e.metadata) for e in entries]
+    """Return the entries in batches, cut at random places.
+
+    The metadata may be in a map, as it is when a batch has very many names.
+    """
+    columns = [{}] * chance(rng, 40)
+    rows = [(e.stream, e.timestamp_ns, e.line, *columns, e.metadata) for e in entries]
     cuts = sorted({0, len(rows), *(rng.randrange(len(rows)) for _ in range(2))})
     return [batch_of(rows[low:high]) for low, high in pairwise(cuts)]
 

@@ -11,7 +11,8 @@ import re2
 from loki_py.logql.literals import TextInvalid
 from loki_py.logql.regexps import compile_regexp
 from loki_py.logql.stages.captures import PROBED_ROWS_MIN, _captured
-from loki_py.logql.stages.regex import Regex, anchored, rust_pattern
+from loki_py.logql.stages.open_ends import trimmed
+from loki_py.logql.stages.regex import Regex, anchored, any_of, rust_pattern, tokens_of
 
 STRINGS = [
     "", "a", "A", "ab", "abc", "a\nb", "\n", "a b", "  ", "\t", "1", "0123456789",
@@ -60,6 +61,17 @@ PATTERNS += [
     ".*a|b.*",
     "a|.*",
     ".*^b",
+    ".*a.*|.*b.*",
+    "(.*a.*|c).*",
+    "(?:.*a.*)|(?:.*b)",
+    "(.*a){2}",
+    "(.*a.*)?b",
+    "(?i).*k.*|.*s",
+    "(?-s).*a.*",
+    ".*(?-s)a.*|b",
+    ".*.*a",
+    ".*|a",
+    "[.]*a[.*]",
 ]
 VALID = [pattern for pattern in PATTERNS if compiled(pattern) is not None]
 
@@ -124,6 +136,20 @@ def test_capture_group_never_splits_a_multibyte_character():
     (first,) = Regex(r"(?P<first>\C)").groups_of(pl.Series(["ab", "日本"]), ["first"])
 
     assert first.to_list() == ["a", "日"]
+
+
+def test_list_with_open_ends_is_searched_like_the_plain_one():
+    assert trimmed(tokens_of(".*a.*|(?:.*b|c.*)|.*d")).pattern == "a|(?:b|c)|d"
+
+
+def test_several_patterns_find_together_what_one_of_them_finds():
+    for start in range(0, len(VALID), 8):
+        patterns = VALID[start : start + 8]
+        want = [any(compiled(p).search(text) for p in patterns) for text in STRINGS]
+
+        found = [each.found_in(pl.Series(STRINGS)) for each in any_of(patterns)]
+
+        assert [*map(any, zip(*found, strict=True))] == want, patterns
 
 
 def test_common_pattern_runs_in_the_rust_engine():
