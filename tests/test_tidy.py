@@ -54,7 +54,8 @@ MAY_DO_IO = {
     "base.runtime", "base.system",
     "cluster.loads.exchange", "cluster.proofs", "cluster.replicas",
     "cluster.status.calls", "cluster.status.relay", "cluster.status.rings",
-    "cluster.status.service", "cluster.status.tenants", "cluster.transport",
+    "cluster.status.service", "cluster.status.surveys", "cluster.status.tenants",
+    "cluster.transport",
     "compaction.audit", "compaction.cleaning", "compaction.conflicts",
     "compaction.disk_share",
     "compaction.external_sort", "compaction.holds", "compaction.index_jobs",
@@ -92,8 +93,9 @@ MAY_DO_IO = {
     "ingester.wal.segment_file",
     "lake.clickhouse", "lake.publishing", "lake.selection", "lake.sink",
     "lake.snapshots", "lake.sql",
-    "querier.context", "querier.exec", "querier.export", "querier.memory",
-    "querier.metadata.service", "querier.metrics", "querier.result_cache",
+    "querier.context", "querier.exec", "querier.export", "querier.history",
+    "querier.memory", "querier.metadata.service", "querier.meter", "querier.metrics",
+    "querier.result_cache", "querier.running",
     "querier.service", "querier.sources", "querier.tail.hub",
     "querier.tail.replicated_feed", "querier.tail.service", "querier.tail.ticks",
     "ring.heartbeats", "ring.identity", "ring.key_mirror", "ring.kv", "ring.lifecycler",
@@ -106,7 +108,8 @@ MAY_DO_IO = {
 # Modules without I/O may import these modules, although their packages do I/O.
 PURE_EXCEPTIONS = {
     "base.runtime.caches", "base.runtime.checkpoints", "base.runtime.generations",
-    "base.runtime.lru", "cluster.proofs.reports", "ring.kv.abc", "storage.abc",
+    "base.runtime.lru", "base.runtime.pace", "cluster.proofs.reports", "ring.kv.abc",
+    "storage.abc",
 }  # fmt: skip
 IO_MODULES = {
     "aetcd", "asyncio", "boto3", "concurrent", "grpc", "httpx", "mmap", "obstore",
@@ -125,6 +128,7 @@ ALLOWED_IMPORTS = {
     ("base.runtime.caches", "threading"),  # only a lock
     ("base.runtime.lru", "threading"),  # only a lock
     ("base.runtime.lru", "time"),  # evicts idle values
+    ("base.runtime.pace", "time"),  # sizes the steps of long work
     ("base.runtime.generations", "time"),  # evicts idle values
     ("wire.label_cache", "time"),  # evicts idle values
     ("distributor.streams", "time"),  # evicts idle values

@@ -6,7 +6,7 @@ real ones, or the simulator's. `data_folders`, `container`, `machine` and `memor
 the process to its host.
 
 Every process has a `base`, with `stores`, `security` and its `credentials`, `tenancy`,
-`deletion`, `losses`, `notifications` and a `status`.
+`deletion`, `losses`, `notifications`, a `status` and answers to `surveys`.
 A single process has an `own_store`.
 
 A component is a row in `targets`, a function that constructs its services and its

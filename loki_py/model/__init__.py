@@ -5,5 +5,6 @@ Entries: `tenants`, `tenancy`, `labels`, `matchers`, `value_matching`, `label_po
 `runs`, `label_maps`, `levels`, `entry_queue`. Outcomes: `results`, `backfill`,
 `ui_links`, `partial_responses`. Stored data: `object_keys`, `chunk_refs`,
 `segment_refs`, `rollups`, `tombstones`.
-For operators: `problems`, `losses`, `process_status`, `refusals`.
+For operators: `problems`, `losses`, `process_status`, `refusals`, `query_records`,
+`tenant_loads`, `tallies`.
 """

@@ -5,4 +5,6 @@ Start with `service`: parse, select, plan, execute. It uses `requests`, `limits`
 `metrics`, and these packages: `sources` lists fragments, `plan` turns them into scan
 tasks, `exec` runs the tasks. `metadata` and `tail` serve the other read requests.
 `export` streams a result.
+
+`running` lists and stops queries, a `meter` measures each, and `history` keeps them.
 """

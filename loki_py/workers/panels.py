@@ -13,6 +13,7 @@ from typing import cast
 import mmh3
 
 from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.tasks import supervise
 from loki_py.errors import LokiError
 from loki_py.model.label_policy import LabelPolicy
 from loki_py.querier.meter import Meter, Reading, current_meter
@@ -100,7 +101,7 @@ class PanelCalls:
                 await asyncio.sleep(REPORT_S)
                 remote.note_remote(meter.reading())
 
-        reporting = asyncio.create_task(report_forever())
+        reporting = supervise(report_forever, "query-meter", is_essential=False)
         try:
             return await querier.query_range(tenant, request), meter.reading()
         except LokiError:

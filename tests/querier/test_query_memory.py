@@ -5,12 +5,18 @@ import asyncio
 import numpy as np
 import pyarrow as pa
 import pytest
+from fakes.entry_batches import batch_of
 from fakes.rigs.query_sources import FakeStore
 
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.cluster.protocols import Selection
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.errors import LimitExceeded
+from loki_py.logql.exec.series import metadata_labels
+from loki_py.logql.exec.stream_table import StreamTable
+from loki_py.logql.parser import parse
+from loki_py.logql.stages.pipeline import Pipeline
+from loki_py.logql.stages.stage import Wants
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.querier.exec.executor import QueryExecutor
@@ -109,7 +115,7 @@ def run_query():
 )
 async def test_query_that_exceeds_the_tenants_share_is_rejected(run_query, query):
     """Lines and series both use query memory; with enough, the query succeeds."""
-    small, large = QueryMemory(1 << 20), QueryMemory(10 << 20)
+    small, large = QueryMemory(1 << 20), QueryMemory(40 << 20)
 
     with pytest.raises(LimitExceeded, match="more than the 768 KiB for") as error:
         await run_query(query, small)
@@ -127,3 +133,16 @@ async def test_concurrent_queries_that_do_not_fit_together_all_succeed(run_query
 
     assert [response.cost.rows_returned for response in responses] == [1_000] * 8
     assert memory.taken == 0
+
+
+@pytest.mark.parametrize("stages", ["", "| logfmt | drop n1", '| n7="v"'])
+def test_metadata_names_of_single_lines_get_no_column_each(stages):
+    rows = [({"app": "a"}, n, "x=1", {}, {f"n{n}": "v"}) for n in range(2_000)]
+    batch, query = batch_of(rows), parse(f'{{app="a"}} {stages}')
+    pipeline = Pipeline(query.stages, Wants(labels=None, line=True))
+
+    frame = pipeline.run(batch, StreamTable(batch.streams))
+
+    assert len(frame.metadata) + len(frame.columns) <= 3
+    labels, index = metadata_labels(frame)
+    assert (("n7", "v"),) in [labels[number] for number in index]

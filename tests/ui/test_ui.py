@@ -9,10 +9,13 @@ import sys
 import time
 from pathlib import Path
 from urllib.error import HTTPError
+from urllib.parse import urlencode
 
 import pytest
 from playwright.sync_api import expect
 from ui.conftest import Reader, push, query_in, search, state_of, violations
+from websockets.exceptions import ConnectionClosed
+from websockets.sync.client import connect
 
 from bench.support.server import Server
 
@@ -395,12 +398,15 @@ def test_admin_view_lists_usage_and_counts_lines_before_a_delete(open_page, stor
     )
     assert open_page().request.post(f"{store.url}/flush").ok
     page = open_page(query='{app="gone"}', view="running")
-    for name, row in (
-        ("service", r"shop~[\d.]+ kB"),
-        ("tenant", r"fake[\d.]+ .B100 %"),
-    ):
-        usage = page.get_by_role("region", name=f"Storage by {name}")
-        expect(usage).to_contain_text(re.compile(row))
+    usage = page.get_by_role("region", name="Storage by service")
+    expect(usage).to_contain_text(re.compile(r"shop~[\d.]+ kB"))
+    tenants = page.get_by_role("region", name="Tenants")
+    with page.expect_download() as download:
+        tenants.get_by_role("button", name="Download CSV").click()
+    assert download.value.path().read_text().splitlines()[1].startswith("fake,")
+    tenants.get_by_role("button", name="fake").click()
+    expect(page.get_by_role("dialog")).to_contain_text(re.compile("gone22 B"))
+    page.get_by_role("button", name="Close").click()
     assert violations(page) == []
     streams = page.get_by_role("region", name="Largest streams")
     expect(streams).to_contain_text("app=shop")
@@ -412,6 +418,21 @@ def test_admin_view_lists_usage_and_counts_lines_before_a_delete(open_page, stor
 
     deletes = page.get_by_role("region", name="Deletes")
     expect(deletes.locator("tbody")).to_contain_text('{app="gone"}')
+
+
+def test_admin_view_lists_a_running_query_as_text_and_cancels_it(open_page, store):
+    query = '{app="<b>none</b>"}'
+    url = f"ws://127.0.0.1:{store.port}/loki/api/v1/tail?{urlencode({'query': query})}"
+    with connect(url) as tail:
+        page = open_page(view="running")
+        row = page.get_by_role("region", name="Queries").get_by_role("row", name=query)
+
+        row.get_by_role("button", name="cancel").click()
+        page.get_by_role("button", name="Stop", exact=True).click()
+
+        with pytest.raises(ConnectionClosed, match="cancelled by an operator"):
+            tail.recv(10)
+    expect(row.get_by_role("button", name="cancel")).to_have_count(0)
 
 
 def test_ui_is_readable_in_light_and_dark_mode_and_on_phones(open_page):

@@ -1,6 +1,6 @@
 """The routes for administering the store.
 
 The modules are `process` (readiness, metrics, configuration), `compactor`, `deletes`,
-`feeder`, `status` (with refusals), `ring` (rendered by `ring_pages`) and `rules`
-(rendered by `rule_status`).
+`feeder`, `queries`, `status` (with refusals), `ring` (rendered by `ring_pages`) and
+`rules` (rendered by `rule_status`).
 """
