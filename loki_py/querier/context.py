@@ -22,12 +22,14 @@ class QueryContext:
         limits: for the checks on chunks and bytes read; None to skip these checks.
         memory: the query's reservation in the shared memory budget.
         explain: whether the plan is recorded for the response.
+        decoded_bytes: like `read_bytes`, but of our own tasks, and from their start.
     """
 
     tenant: str
     limits: Limits | None = None
     memory: Reservation = field(default_factory=Reservation)
     explain: bool = False
+    decoded_bytes: int = 0
     _expected_bytes: int = 0
     _read_bytes: dict[int, int] = field(default_factory=dict)
     _has_ended: bool = False  # `_ended.done()` would take a lock at each checkpoint

@@ -79,4 +79,5 @@ current_meter: ContextVar[Meter | None] = ContextVar("current_meter", default=No
 
 
 def _reading_of(context: QueryContext) -> Reading:
-    return Reading(0, context.read_bytes, context.memory.peak_bytes)
+    read_bytes = max(context.read_bytes, context.decoded_bytes)
+    return Reading(0, read_bytes, context.memory.peak_bytes)

@@ -243,7 +243,7 @@ class ScanCalls:
 
         waits = any(each.pack for each in sent) and self.reader.waits
         group = [*(threads.fetchers.map if waits else map)(fetched, range(len(sent)))]
-        self._compute(context, partial(Evaluation(leaf, context).run, group))
+        self._run_group(leaf, context, group)
         return [(_with_streams(each.partials, ()), each.stats) for each in group]
 
     def _decide(self, parcel: Parcel, context: QueryContext) -> SentOutcome:
@@ -260,11 +260,18 @@ class ScanCalls:
         ]
         group = [*(pool.map if waits else map)(partial(_started, leaf.scan), tasks)]
         if group:
-            self._compute(context, partial(Evaluation(leaf, context).run, group))
+            self._run_group(leaf, context, group)
         for part, started in zip(outcome.found, group, strict=True):
             outcome.partials[part] = started.partials
             stats.add(started.stats)
         return SentOutcome.of(decision, outcome, stats)
+
+    def _run_group(
+        self, leaf: LeafScan, context: QueryContext, group: Sequence[StartedTask]
+    ) -> None:
+        threads = self.executor.threads_of(context.tenant)
+        evaluation = Evaluation(leaf, context, threads.admit_starved)
+        self._compute(context, partial(evaluation.run, group))
 
     def _compute(self, context: QueryContext, work: Callable[[], None]) -> None:
         threads = self.executor.threads_of(context.tenant)

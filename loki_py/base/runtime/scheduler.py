@@ -16,7 +16,7 @@ import asyncio
 import threading
 import time
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Hashable
+from collections.abc import AsyncIterator, Callable, Hashable, Iterable
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
 from contextvars import Token, copy_context
@@ -50,6 +50,9 @@ PRIORITY_S = 0.25
 
 PAUSE_S_MAX = 0.05
 """The longest pause at one checkpoint, so that long work always makes progress."""
+
+STARVED_S = 0.25
+"""Work that has waited this long behind another job's may get a spare thread."""
 
 USAGE_RATIO = 2
 """A tenant yields to another if it has used over this many times as much CPU."""
@@ -149,6 +152,9 @@ class FairQueue(Generic[T]):
             self._waiting[tenant].remove(item)
             if not self._waiting[tenant]:
                 del self._waiting[tenant]
+
+    def of(self, tenant: str) -> Iterable[T]:
+        return self._waiting.get(tenant, ())
 
     def __len__(self) -> int:
         return sum(map(len, self._waiting.values()))
@@ -359,21 +365,36 @@ class BackgroundJob:
         self._credit_s = credit_s - (self._resumed_s - paused_s)
 
 
+@dataclass(frozen=True, slots=True, eq=False)
+class _Work:
+    run: Callable[[], None]
+    job: Preemptible | None
+    queued_s: float
+
+
 class FairThreadPool:
     """A thread pool with a quota per tenant; each tenant's work starts in order.
 
     Args:
         count: threads of the pool; none is started before it is needed.
         each_max: the maximum number of threads per tenant.
+        spare_count: further threads of the pool, for `admit_starved`.
     """
 
     def __init__(
-        self, count: int, *, each_max: int, name: str, niceness: int = 0
+        self,
+        count: int,
+        *,
+        each_max: int,
+        name: str,
+        niceness: int = 0,
+        spare_count: int = 0,
     ) -> None:
-        self._pool = ThreadPool(count, name, niceness)
+        self._pool = ThreadPool(count + spare_count, name, niceness)
+        self._spares, self._spared = Quota(spare_count), set[Preemptible | None]()
         self._lock = threading.Lock()
         self._is_closed = False
-        self._queue = FairQueue[Callable[[], None]](Quota(count, each_max=each_max))
+        self._queue = FairQueue[_Work](Quota(count, each_max=each_max))
 
     def of(self, tenant: str = "", *, is_urgent: bool = False) -> Executor:
         """Return an executor for a tenant; by default, for the current job's tenant.
@@ -391,7 +412,8 @@ class FairThreadPool:
         with self._lock:
             if self._is_closed:
                 raise NotReady("the process is stopping")
-            self._queue.push(tenant, work, is_urgent=is_urgent)
+            queued = _Work(work, current_job.get(), SCHEDULER.now_s())
+            self._queue.push(tenant, queued, is_urgent=is_urgent)
             taken = self._queue.pop()
         if taken is not None:
             self._pool.submit(self._run, [taken])
@@ -411,23 +433,46 @@ class FairThreadPool:
                 self._pool.submit(self._run, [taken])
         return True
 
+    def admit_starved(self, tenant: str) -> None:
+        """Give a spare thread to a job of the tenant that waits behind the current one.
+
+        Long work calls it between its steps. A job has at most one spare thread.
+        """
+        own, since_s = current_job.get(), SCHEDULER.now_s() - STARVED_S
+        with self._lock:
+            for work in self._queue.of(tenant):
+                is_starved = work.queued_s < since_s and work.job is not own
+                if is_starved and work.job not in self._spared:
+                    if not self._is_closed and self._spares.take(tenant, 1):
+                        self._queue.discard(tenant, work)
+                        self._spared.add(work.job)
+                        self._pool.submit(self._run_spared, tenant, [work])
+                    return
+
     def close(self) -> None:
         """Reject new work, and wait until the submitted work has finished."""
         with self._lock:
             self._is_closed = True
         self._pool.shutdown(wait=True)
 
-    def _run(self, first: list[tuple[str, Callable[[], None]] | None]) -> None:
+    def _run(self, first: list[tuple[str, _Work] | None]) -> None:
         # The executor holds our argument, which must not keep a result in memory.
         taken = first.pop()
         while taken is not None:
             tenant, work = taken
             SCHEDULER.yield_to_lighter(tenant)
-            work()
+            work.run()
             SCHEDULER.charge(tenant)
             taken = self._next_after(tenant)
 
-    def _next_after(self, tenant: str) -> tuple[str, Callable[[], None]] | None:
+    def _run_spared(self, tenant: str, only: list[_Work]) -> None:
+        (work := only.pop()).run()
+        SCHEDULER.charge(tenant)
+        with self._lock:
+            self._spares.give(tenant, 1)
+            self._spared.remove(work.job)
+
+    def _next_after(self, tenant: str) -> tuple[str, _Work] | None:
         with self._lock:
             self._queue.quota.give(tenant, 1)
             return self._queue.pop()

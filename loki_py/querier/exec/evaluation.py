@@ -1,7 +1,7 @@
 """Turn fetched scan tasks into partial results; the work of a leaf's runners."""
 
 import time
-from collections.abc import Hashable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass, field
 from itertools import groupby
 
@@ -54,12 +54,17 @@ class StartedTask:
 class Evaluation:
     """Evaluates the tasks of one leaf. May be used from any thread.
 
+    Args:
+        after_batch: is called between the batches of a long task.
+
     Attributes:
         is_over: set when no more results are wanted.
     """
 
-    def __init__(self, leaf: LeafScan, context: QueryContext) -> None:
-        self._leaf, self._context = leaf, context
+    def __init__(
+        self, leaf: LeafScan, context: QueryContext, after_batch: Callable[[], None]
+    ) -> None:
+        self._leaf, self._context, self._after_batch = leaf, context, after_batch
         self._shortcuts = leaf.evaluator.shortcuts
         self.is_over = False
         by_line = leaf.evaluator.by_line
@@ -142,6 +147,7 @@ class Evaluation:
             stats.units_read += len(task.fragment.members)
         elif not stats.units_repeated:
             stats.units_read += 1
+        self._context.decoded_bytes += stats.head_bytes + stats.block_bytes
         self._context.memory.set(started, started.fetch_bytes + batch.held_bytes)
 
     def _map(self, tasks: Sequence[StartedTask], batches: Sequence[EntryBatch]) -> None:
@@ -173,7 +179,8 @@ class Evaluation:
             # fixed cost per batch, which a smaller batch does not save.
             least = max(BATCH_ROWS_MIN, self._batch_rows // 2)
             self._batch_rows = max(least, min(target_rows, BATCH_ROWS_MAX))
-            start = end
+            if (start := end) < len(rows):
+                self._after_batch()
         memory.set(id(tasks), 0)
         if leaf.stops_early and leaf.scan.newest_first:
             # Among rows with equal timestamps, the last row must come first.
@@ -181,9 +188,13 @@ class Evaluation:
 
 
 def _decoded_bytes_of(task: ScanTask) -> int:
-    """Estimate the size of a task's rows; only those of packs are copies."""
+    """Estimate the size of a task's rows.
+
+    Only the lines of packs are copies, and of a search only the hits.
+    """
     fragment = task.fragment
     has_text = isinstance(fragment, RowGroups) and task.access is AccessPath.LINES
+    has_text &= not task.columns.search
     return DECODED_ROW_BYTES * fragment.rows_max + has_text * fragment.line_bytes_max
 
 

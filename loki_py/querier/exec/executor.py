@@ -39,6 +39,9 @@ LEAVES_MIN = 8
 """A tenant may run this many leaves at once, or twice its limit of concurrent queries
 if that is more."""
 
+SPARE_RUNNERS = 16
+"""For queries whose tenant's runners are all held by long tasks of other queries."""
+
 
 class QueryExecutor:
     """Runs the queries of one process.
@@ -66,7 +69,7 @@ class QueryExecutor:
         self._serving = _pool("served", LEAVES_MIN)
         self._fetchers = _pool("fetch", REQUESTS_MAX)
         self._callers = _pool("call", max(CALLS_MIN, self._runners_count))
-        self._runners = _pool("querier", self._runners_count)
+        self._runners = _pool("querier", self._runners_count, SPARE_RUNNERS)
         self.slots = slots or FairSemaphore(
             concurrent_max * TENANTS_AT_ONCE,
             each_max=concurrent_max,
@@ -94,6 +97,7 @@ class QueryExecutor:
             self._runners_count,
             run_if_free,
             self._delegates,
+            partial(self._runners.admit_starved, tenant),
         )
 
     async def coordinate(self, tenant: str, function: Callable[[], T]) -> T:
@@ -126,6 +130,11 @@ class QueryExecutor:
             pool.close()
 
 
-def _pool(name: str, each_max: int) -> FairThreadPool:
-    count = each_max * TENANTS_AT_ONCE
-    return FairThreadPool(count, each_max=each_max, name=name, niceness=POOL_NICENESS)
+def _pool(name: str, each_max: int, spare_count: int = 0) -> FairThreadPool:
+    return FairThreadPool(
+        each_max * TENANTS_AT_ONCE,
+        each_max=each_max,
+        name=name,
+        niceness=POOL_NICENESS,
+        spare_count=spare_count,
+    )

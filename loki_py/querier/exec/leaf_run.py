@@ -77,6 +77,7 @@ class Threads(NamedTuple):
         run_if_free: runs a function on the calling thread in place of an idle runner;
             returns False if no runner is idle.
         delegates: the workers of this store, if it has any.
+        admit_starved: see `FairThreadPool`.
     """
 
     fetchers: Executor
@@ -85,6 +86,7 @@ class Threads(NamedTuple):
     runners_count: int
     run_if_free: Callable[[Callable[[], None]], bool]
     delegates: Delegates | None = None
+    admit_starved: Callable[[], None] = lambda: None
 
     def for_planning(self, pack: Fragment, *, stops_early: bool) -> Executor | None:
         """Return the threads that should plan a pack; None for the coordinator."""
@@ -148,7 +150,7 @@ class LeafRun:
         pool_for = partial(threads.for_planning, stops_early=leaf.stops_early)
         planning = Planning(context, self._division, pool_for, self.stats)
         self._queue = TaskQueue(leaf, planning)
-        self._evaluation = Evaluation(leaf, context)
+        self._evaluation = Evaluation(leaf, context, threads.admit_starved)
         self._fetching: deque[_Fetching] = deque()
         self._evaluating: deque[_Evaluating] = deque()
         self._fetching_bytes = 0

@@ -118,6 +118,28 @@ def test_work_on_the_calling_thread_takes_the_place_of_a_pool_thread():
     pool.close()
 
 
+def test_job_that_waits_behind_long_work_gets_a_spare_thread():
+    pool = FairThreadPool(2, each_max=1, name="test", spare_count=4)
+    may_end = threading.Event()
+
+    def long_work():
+        while not may_end.wait(0.01):
+            pool.admit_starved("a")
+
+    with Job("a"):
+        pool.of().submit(long_work)
+        of_same_job = pool.of().submit(int)
+    with Job("a"):
+        of_other_job = [pool.of().submit(int) for _ in range(2)]
+
+    try:
+        assert [each.result(10) for each in of_other_job] == [0, 0]
+        assert not of_same_job.done()
+    finally:
+        may_end.set()
+        pool.close()
+
+
 def test_closed_pool_refuses_work_as_not_ready():
     pool = FairThreadPool(8, each_max=2, name="test")
     pool.close()
