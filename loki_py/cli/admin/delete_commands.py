@@ -1,22 +1,19 @@
 """`loki-py delete`: delete lines, and list or cancel delete requests."""
 
 import json
-from dataclasses import replace
-from functools import partial
 from typing import Annotated
 
 import typer
 
-from loki_py.base.time_units import NS_PER_MS, NS_PER_S
+from loki_py.base.time_units import NS_PER_S
 from loki_py.cli.admin.inspect_commands import print_rows
 from loki_py.cli.connection import Connection
 from loki_py.cli.options import From, TimeOptions, Timezone, To, group_of, option
 from loki_py.cli.terminal import say
-from loki_py.client.connection import Connections, RequestFailed, path_of
+from loki_py.client.connection import RequestFailed, path_of
 from loki_py.config.units import print_time
 
 PATH = "/loki/api/v1/delete"
-PAGE_ENTRIES = 1_000
 
 
 def create(
@@ -37,9 +34,11 @@ def create(
         raise typer.BadParameter("--from or --since is required")
     start_ns, end_ns = TimeOptions(since, start, timezone, end).bounds()
     if dry_run:
-        # A request has whole seconds, and includes the first instant of its end.
-        ends_ns = (each // NS_PER_S * NS_PER_S for each in (start_ns, end_ns))
-        count = _count_of(connection, query, *ends_ns)
+        from loki_py.cli.admin.dry_deletes import count_of  # noqa: PLC0415  # slow
+
+        # A request has whole seconds; without an end, it has the server's time.
+        last_ns = end_ns // NS_PER_S * NS_PER_S if end else end_ns
+        count = count_of(connection, query, start_ns // NS_PER_S * NS_PER_S, last_ns)
         print(f"Would delete {count:,} line{'s' * (count != 1)}.")
         return
     request = [("query", query), ("start", str(start_ns // NS_PER_S))]
@@ -90,25 +89,6 @@ def cancel(
         hint = "--force cancels the request, but lines that it has removed stay lost"
         raise RequestFailed(f"{error}\n{hint}", status=400) from None
     print("Cancelled.")
-
-
-def _count_of(connection: Connection, query: str, first_ns: int, last_ns: int) -> int:
-    """Count the lines of a log query in a range that includes both its ends."""
-    from loki_py.client.paging import Page, fetch_page, pages  # noqa: PLC0415  # slow
-
-    client = connection.client()
-    client = Connections(replace(client.server, allow_partial_response=False))
-    # The line break ends a comment. Lines that a parser rejects count too.
-    range_ms = (last_ns - first_ns) // NS_PER_MS
-    lines = f"{query}\n| drop __error__, __error_details__ [{range_ms}ms]"
-    params = [("query", f"sum(count_over_time({lines}))"), ("time", str(last_ns))]
-    found = json.loads(client.get("/loki/api/v1/query", params))["data"]["result"]
-    # That range leaves out its first instant.
-    instant = Page(first_ns, first_ns + 1, PAGE_ENTRIES, forward=True)
-    first = pages(partial(fetch_page, client, query), instant, entries_max=None)
-    return sum(int(each["value"][1]) for each in found) + sum(
-        len(e.lines) for e in first
-    )
 
 
 def _request(
