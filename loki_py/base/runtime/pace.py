@@ -12,6 +12,9 @@ from loki_py.base.runtime.checkpoints import checkpoint
 STEP_S = 0.1
 GROWTH_MAX = 8
 
+FIXED_S_MAX = 0.3
+"""Up to this much of the shortest step counts as a cost that every step has."""
+
 
 @dataclass(slots=True)
 class Pace:
@@ -23,6 +26,7 @@ class Pace:
 
     amount: int
     _first: int = 0
+    _fixed_s: float = FIXED_S_MAX
 
     def __post_init__(self) -> None:
         self._first = self.amount
@@ -39,7 +43,9 @@ class Pace:
             checkpoint()
             began_s = time.monotonic()
             yield slice(start, end)
-            growth = STEP_S / max(time.monotonic() - began_s, STEP_S / GROWTH_MAX)
+            took_s = max(time.monotonic() - began_s, STEP_S / GROWTH_MAX)
+            self._fixed_s = min(self._fixed_s, took_s)
+            growth = min((STEP_S + self._fixed_s) / took_s, GROWTH_MAX)
             fitting = int((ends[end - 1] - done) * growth)
             # A short last step says little about the speed, unless it was slow.
             self.amount = max(fitting, self.amount if growth >= 1 else self._first)

@@ -51,6 +51,11 @@ _ORDERED_BAR = "|[a&&b]|"
 """`|` for patterns that capture. Rust turns `.*a|.*b` into `.*(?:a|b)`, which may match
 another part of a line. It does not if one alternative, as here, matches nothing."""
 
+_CASELESS_LIST = re.compile(r"\(\?i\)((?:[-\w :/=@]+\|){15,}[-\w :/=@]+)", re.ASCII)
+"""Many words in any case, for which a regex is a hundred times slower than a search."""
+
+_FOLDED_TO_ASCII = ["\N{KELVIN SIGN}", "\N{LATIN SMALL LETTER LONG S}"]
+
 FIRST_STEP_WORK = 25_000_000
 """The most bytes times weight of the pattern that is searched before the speed is
 known. At worst that takes a quarter of a second."""
@@ -110,6 +115,8 @@ class Regex:
         self._rust = rust_pattern(pattern, _ORDERED_BAR)
         tokens = tokens_of(pattern)
         self._trimmed = rust_pattern(trimmed(tokens).pattern) if tokens else self._rust
+        listed = _CASELESS_LIST.fullmatch(self._trimmed or "")
+        self._caseless = listed[1].split("|") if listed else None
         self._pace = Pace(FIRST_STEP_WORK // max(weight_of(pattern), 1))
 
     def found_in(self, values: pl.Series) -> Mask:
@@ -130,6 +137,16 @@ class Regex:
         return [work(values[rows]) for rows in self._pace.slices(ends)]
 
     def _found_in(self, values: pl.Series) -> Mask:
+        if self._caseless is None:
+            return self._matched(values)
+        contains_any = values.str.contains_any
+        found = true_in(contains_any(self._caseless, ascii_case_insensitive=True))
+        if (is_unsure := true_in(contains_any(_FOLDED_TO_ASCII))).any():
+            found = found.copy()
+            found[is_unsure] = self._matched(values.filter(is_unsure))
+        return found
+
+    def _matched(self, values: pl.Series) -> Mask:
         if self._trimmed is not None:
             try:
                 found = values.str.contains(self._trimmed, strict=True)

@@ -72,6 +72,7 @@ PATTERNS += [
     ".*.*a",
     ".*|a",
     "[.]*a[.*]",
+    "(?i)" + "|".join([".*K.*", "s", "eRR", "a-C", *(f"id {n}" for n in range(20))]),
 ]
 VALID = [pattern for pattern in PATTERNS if compiled(pattern) is not None]
 
