@@ -99,14 +99,22 @@ class QueryGroup(msgspec.Struct):
 
 
 class QueryScope(msgspec.Struct, frozen=True):
-    """The queries that a caller may see and cancel; None stands for all."""
+    """The queries that a caller may see and cancel.
+
+    Attributes:
+        tenant: those that read this tenant; None for any.
+        owner: those of this owner; None for anyone's.
+        is_admin: also others' queries that read no other tenant.
+    """
 
     tenant: str | None = None
     owner: str | None = None
+    is_admin: bool = False
 
     def has(self, record: QueryRecord) -> bool:
-        is_of_tenant = self.tenant in {None, record.tenant}
-        return is_of_tenant and self.owner in {None, record.owner}
+        if self.owner in {None, record.owner}:
+            return self.tenant in {None, record.tenant, *record.tenant.split("|")}
+        return self.is_admin and self.tenant == record.tenant
 
 
 def costliest(groups: Iterable[QueryGroup], count: int) -> list[QueryGroup]:

@@ -44,8 +44,11 @@ class QueryHistory:
 
     def note(self, record: QueryRecord) -> None:
         group, now_ns = QueryGroup.of(record), self._clock.now_ns()
-        for tenant in record.tenant.split(SEPARATOR):
-            self.costs.add(tenant, (1, group.ran_ns, group.read_bytes), now_ns=now_ns)
+        tenants = record.tenant.split(SEPARATOR)
+        # The bytes of several tenants would tell each how much the others have.
+        read_bytes = group.read_bytes if len(tenants) == 1 else 0
+        for tenant in tenants:
+            self.costs.add(tenant, (1, group.ran_ns, read_bytes), now_ns=now_ns)
         self._remember(group, now_ns)
         duration_ns = record.waited_ns + record.ran_ns
         is_slow = self._slow_ns and duration_ns > self._slow_ns and not record.is_tail

@@ -64,10 +64,23 @@ def test_costliest_texts_survive_many_cheap_ones_for_an_hour():
     assert history.costliest(QueryScope(), 10) == []
 
 
-def test_query_of_several_tenants_counts_for_each():
+def test_query_of_several_tenants_counts_for_each_without_its_bytes():
     history = QueryHistory(clock := ManualClock(HOUR_NS), 0)
 
     history.note(record(tenant="a|b"))
 
     totals = history.costs.totals(start_ns=0, end_ns=clock.now_ns() + 1)
-    assert totals == dict.fromkeys("ab", (1, NS_PER_S, 10))
+    assert totals == dict.fromkeys("ab", (1, NS_PER_S, 0))
+
+
+@pytest.mark.parametrize(
+    ("scope", "is_seen"),
+    [
+        (QueryScope("a"), True),
+        (QueryScope("c"), False),
+        (QueryScope("b", "ann"), True),
+        (QueryScope("b", "bob", is_admin=True), False),
+    ],
+)
+def test_query_of_several_tenants_is_seen_by_its_owner_and_operators(scope, is_seen):
+    assert scope.has(record(tenant="a|b", owner="ann")) == is_seen

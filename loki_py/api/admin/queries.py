@@ -78,8 +78,10 @@ async def cancel_of_tenant(
 
 def _scope_of(request: LokiRequest, tenant: str) -> QueryScope:
     principal = request.caller.principal
-    is_admin = principal is NOBODY or principal.restrictions_on("admin", tenant) == ()
-    return QueryScope(tenant, None if is_admin else owner_of(principal))
+    if principal is NOBODY:  # a proxy may be all that keeps tenants apart
+        return QueryScope(tenant, owner="", is_admin=True)
+    is_admin = principal.restrictions_on("admin", tenant) == ()
+    return QueryScope(tenant, owner_of(principal), is_admin)
 
 
 async def _listed(service: StatusService, scope: QueryScope) -> EncodedResponse:

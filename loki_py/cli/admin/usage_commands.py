@@ -4,6 +4,7 @@ import csv
 import json
 import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from typing import Annotated, Any, TypeAlias
 
 import typer
@@ -67,10 +68,10 @@ def tenants(
     """Print each tenant's limits and their use, its lines, storage and queries."""
     _check_output(output, "default", "json", "csv")
     times = TimeOptions(since, start, timezone, end).params()
-    if tenant:
-        found = _request(connection, "GET", "/tenants", [*times, ("tenant", tenant)])
-    else:
-        found = _data_of(connection, "GET", "/tenants", "/loki/api/v1/tenant", times)
+    connection = replace(connection, org_id=tenant or connection.org_id)
+    found = _data_of(connection, "GET", "/tenants", "/loki/api/v1/tenant", times)
+    if found.get("services") == []:
+        say("this tenant has no stored lines, and none in the range")
     if output == "json":
         print(shown_json(json.dumps(found, ensure_ascii=False)))
     elif output == "csv":
@@ -89,22 +90,15 @@ def _check_output(output: str, *known: str) -> None:
 def _data_of(
     connection: Connection, method: str, of_all: str, of_one: str, params: Params
 ) -> Json:
-    """Ask about all tenants, unless one is named or the token has only its own."""
-    if not connection.org_id:
-        try:
-            return _request(connection, method, of_all, params)
-        except RequestFailed as error:
-            if error.status != 403:
-                raise
-        return _request(connection, method, of_one, params)
+    """Ask as an administrator of the store, and if that is refused, of one tenant."""
+    named = [("tenant", connection.org_id)] if connection.org_id else []
     try:
-        return _request(connection, method, of_one, params)
+        return _request(connection, method, of_all, [*params, *named])
     except RequestFailed as error:
-        if error.status != 403:  # an administrator need not have the scope read
+        # A proxy may not pass on the routes for administration.
+        if error.status != 403 and not (named and error.status == 404):
             raise
-    return _request(
-        connection, method, of_all, [*params, ("tenant", connection.org_id)]
-    )
+    return _request(connection, method, of_one, params)
 
 
 def _request(connection: Connection, method: str, path: str, params: Params) -> Json:
