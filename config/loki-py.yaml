@@ -310,6 +310,7 @@ ruler_storage:
 frontend:
   max_outstanding_per_tenant: 2048  # queries of one tenant that may wait
   compress_responses: true
+  log_queries_longer_than: 5s       # 0: none; negative: all
 
 # Patterns for Grafana's Logs Drilldown. They cost nothing until they are queried.
 pattern_ingester:

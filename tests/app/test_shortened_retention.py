@@ -55,7 +55,9 @@ async def test_reloaded_file_is_reported_without_a_round_of_the_compactor(tmp_pa
     await fill(data, *settings)
 
     async def change(period, kinds):
-        file.write_text(f"overrides: {{fake: {{retention_period: {period}}}}}")
+        new = file.with_suffix(".new")  # an empty file would be a change too
+        new.write_text(f"overrides: {{fake: {{retention_period: {period}}}}}")
+        new.replace(file)
         async with asyncio.timeout(30):
             while [*(found := await problems_of(store))] != kinds:  # noqa: ASYNC110
                 await asyncio.sleep(0.05)

@@ -43,4 +43,4 @@ def test_label_that_only_other_streams_of_the_source_have_is_absent():
     table = StreamTable(StreamList.of(streams).take(np.array([0])))
 
     assert (table.column("level"), table.has("level")) == (None, None)
-    assert table.names() == ["app"]
+    assert [*table.names()] == ["app"]

@@ -25,6 +25,8 @@ from loki_py.querier.sources.packs import StoreReader
 S = 1_000_000_000
 ALL = '{app=~".+"}'
 COUNT = f"sum by (app) (count_over_time({ALL}[10s]))"
+SECOND = "label_format s=`{{ __timestamp__ | unixEpoch }}`"
+"""Equal for entries of one time, whose order may change if they are pushed twice."""
 QUERIES = (
     ALL,
     '{app="a"} |= "n=1" | logfmt',
@@ -32,7 +34,7 @@ QUERIES = (
     f"count_over_time({ALL}[3s])",
     f"topk(1, sum by (app) (bytes_over_time({ALL}[25s] offset 17s)))",
     f"quantile_over_time(0.5, {ALL} | logfmt | unwrap n [1m]) by (app)",
-    f"last_over_time({ALL} | logfmt | unwrap n [20s] offset -15s) by (app)",
+    f"last_over_time({ALL} | {SECOND} | unwrap s [20s] offset -15s) by (app)",
     'sum(rate({app="a"}[30s])) / sum(rate({app="b"}[10s] offset 1m)) or vector(0)',
     'absent_over_time({app="c"}[10s])',
 )

@@ -265,7 +265,7 @@ async def test_damaged_pack_of_a_damaged_index_file_is_reported(bucket, reader):
     """The missing data is reported, and the rest is served."""
     key, _ = bucket.flush(entries(1))
     bucket.flush(entries(1, start=5))
-    pack = bucket.keys("packs")[0]
+    pack = min(bucket.keys("packs"))
     bucket.damage(key, 40)
     bucket.damage(pack, -6)
 

@@ -18,8 +18,8 @@ from loki_py.model.runs import StreamRuns, run_starts
 PART_ROW_GROUPS_MAX = 32
 """The maximum number of row groups in each result of `PackSelection.split`."""
 
-LINE_BYTES_MIN = 64
-"""For `split`, a line counts as at least this long, since each row takes memory too."""
+PART_ROWS_MAX = 1 << 18
+"""About the most rows in each such result; it matters only for very short lines."""
 
 _FIRST_NS, _LAST_NS = -(1 << 63), (1 << 63) - 1
 
@@ -237,7 +237,7 @@ class PackSelection:
         least = -(-line_bytes_max // PART_ROW_GROUPS_MAX)
         sizes = np.maximum(self.footer.line_bytes[self.row_groups], least)
         rows = self.footer.parquet.rows[self.row_groups]
-        sizes = np.maximum(sizes, LINE_BYTES_MIN * rows)
+        sizes = np.maximum(sizes, rows * line_bytes_max // PART_ROWS_MAX)
         if sizes.sum() <= line_bytes_max:
             return [self] if self else []
         part = (np.cumsum(sizes) - sizes) // line_bytes_max

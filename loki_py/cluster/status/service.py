@@ -11,6 +11,7 @@ from typing import Any, Generic, NamedTuple, TypeVar
 
 import msgspec
 
+from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.cluster.protocols import WithWarnings
 from loki_py.cluster.status.calls import OwnProcess, StatusCalls
 from loki_py.cluster.status.members import ListedMember
@@ -130,7 +131,7 @@ class StatusService:
         names = {each.key: each.name for each in members}
         given = (each.body for each in found.values() if bytes(each.body) != b"null")
         return Surveyed(
-            [msgspec.json.decode(each, type=topic.answer) for each in given],
+            [decoder_of(topic.answer).decode(each) for each in given],
             [
                 f"{names.get(k, k)}: {each.error}"
                 for k, each in found.items()

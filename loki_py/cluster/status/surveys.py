@@ -20,6 +20,7 @@ from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 
 import msgspec
 
+from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.tasks import Tasks, TaskService
 from loki_py.base.time_units import NS_PER_S
@@ -91,7 +92,7 @@ class Surveys:
 
     def serve(self, topic: Topic[Q, A], handler: Callable[[Q], Awaitable[A]]) -> None:
         """Answer a topic. A process without a handler answers null."""
-        decode = msgspec.json.Decoder(topic.question).decode
+        decode = decoder_of(topic.question).decode
         self._handlers[topic.name] = lambda body: handler(decode(body))
 
     def methods(self) -> Mapping[str, Callable[[Any, memoryview], Any]]:

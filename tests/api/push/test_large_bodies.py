@@ -11,6 +11,7 @@ from fakes.push_bodies import push_body_of
 from loki_py.api.http.bodies import BytesInFlight
 from loki_py.api.push.bodies import SMALL_BYTES_MAX, PushCaps
 from loki_py.api.push.large_bodies import LargeBodies
+from loki_py.base.encoding.expansion import ENTRY_BYTES
 from loki_py.errors import BodyTooLarge, Overloaded, ValidationFailed
 from loki_py.wire.bodies import DecodedPush
 from loki_py.wire.push.decoder import PushDecoder
@@ -58,7 +59,8 @@ async def test_large_body_is_decoded_in_a_child_process(bodies):
     assert result.batch.line.equals(in_process.batch.line)
     assert result.batch.streams == in_process.batch.streams
     assert result.batch.timestamp_ns.tolist() == in_process.batch.timestamp_ns.tolist()
-    assert result.body_bytes == in_process.batch.held_bytes > in_process.body_bytes
+    held_bytes = in_process.batch.held_bytes + ENTRY_BYTES * len(in_process.batch)
+    assert result.body_bytes == held_bytes > in_process.body_bytes
     with pytest.raises(BodyTooLarge, match=f"limit: {SMALL_BYTES_MAX + 1} bytes"):
         await decoded(bodies, body, decoded_bytes_max=SMALL_BYTES_MAX + 1)
     whole = gzip.decompress(body)

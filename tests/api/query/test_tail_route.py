@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import json
+from unittest.mock import ANY
 
 import httpx
 import numpy as np
@@ -133,7 +134,7 @@ def server():
     return TailServer()
 
 
-def refused(status, body):
+def refused(status, body, *more_headers):
     return [
         {
             "type": "websocket.http.response.start",
@@ -142,6 +143,7 @@ def refused(status, body):
                 (b"content-type", b"text/plain; charset=utf-8"),
                 (b"x-content-type-options", b"nosniff"),
                 (b"content-length", str(len(body)).encode()),
+                *more_headers,
             ],
         },
         {"type": "websocket.http.response.body", "body": body},
@@ -162,7 +164,7 @@ def closed(reason):
 async def test_bad_request_is_answered_before_the_upgrade(server, error, text):
     server.tails.refusal = error
 
-    assert await server.socket().run() == refused(400, text)
+    assert await server.socket().run() == refused(400, text, (b"x-query-id", ANY))
 
 
 @pytest.mark.parametrize(
@@ -178,7 +180,9 @@ async def test_bad_request_is_answered_before_the_upgrade(server, error, text):
     ],
 )
 async def test_bad_parameter_is_answered_before_the_upgrade(server, query, text):
-    assert await server.socket(query=query).run() == refused(400, text)
+    assert await server.socket(query=query).run() == refused(
+        400, text, (b"x-query-id", ANY)
+    )
 
 
 async def test_tenants_are_checked_before_the_upgrade(server):

@@ -58,6 +58,7 @@ class Receiver:
             clock=clock,
             registry=self.registry,
             refusals=None,
+            queries=None,
             tenancy=tenancy_for(config),
             mirror=Mirror(),
             quotas=Quotas(),

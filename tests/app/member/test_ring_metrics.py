@@ -27,7 +27,7 @@ def test_members_are_counted_by_state_and_stale_ones_as_unhealthy():
     registry = CollectorRegistry()
     view = SingleProcessRing(instance("x", InstanceState.ACTIVE, seen_ns=0))
     view.shown = RingDesc()
-    register_ring_metrics(registry, Rings({"ingester": view}, HEARTBEAT_NS))
+    register_ring_metrics(registry, Rings({"ingester": view}, HEARTBEAT_NS), 3)
 
     def counted(state):
         return registry.get_sample_value(
@@ -60,7 +60,7 @@ def test_members_are_counted_by_state_and_stale_ones_as_unhealthy():
 )
 def test_each_problem_of_a_cluster_has_a_metric(name, status, values):
     registry, cluster = CollectorRegistry(), SimpleNamespace(status=ClusterStatus)
-    register_ring_metrics(registry, Rings({}, HEARTBEAT_NS, cluster))
+    register_ring_metrics(registry, Rings({}, HEARTBEAT_NS, cluster), 3)
     before = registry.get_sample_value(f"loki_py_{name}")
 
     cluster.status = lambda: ClusterStatus(**status)

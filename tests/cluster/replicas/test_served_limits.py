@@ -11,6 +11,7 @@ from loki_py.cluster.replicas.partials import decoded_partials, leaf_desc_of
 from loki_py.cluster.replicas.serving import ReadCalls, Session
 from loki_py.errors import LimitExceeded
 from loki_py.logql.query_spec import LeafSpec, QuerySpec
+from loki_py.querier.exec.evaluation import WORK_ROW_BYTES
 from loki_py.querier.exec.executor import LEAVES_MIN, QueryExecutor
 from loki_py.querier.exec.leaf_run import INLINE_ROWS_MAX
 from loki_py.querier.exec.served import ServedLeaves
@@ -21,6 +22,7 @@ from loki_py.wire import messages as wire
 
 S = 1_000_000_000
 BATCH = batch_of([({"app": "a"}, S + n, "line") for n in range(INLINE_ROWS_MAX + 1)])
+NEEDED_BYTES = BATCH.held_bytes + WORK_ROW_BYTES * len(BATCH)
 QUERY = QuerySpec('bytes_rate({app="a"} |= "l" [9s])', 9 * S, 9 * S, S, 9, forward=True)
 EVERY_CALL = pytest.mark.parametrize("method", ["read", "digests", "map"])
 
@@ -80,10 +82,11 @@ async def test_call_that_needs_more_than_the_memory_ceiling_is_refused(method):
 
 
 async def test_leaf_that_waited_for_memory_sends_each_sample_once():
-    member = Member(8 * BATCH.held_bytes)
+    member = Member(8 * NEEDED_BYTES)
 
     async def take_all(reservation):
-        reservation.set("all", member.memory.total_bytes // 2)
+        """Leave enough to read the rows, but not to evaluate them."""
+        reservation.set("all", (member.memory.total_bytes - NEEDED_BYTES // 2) // 2)
 
     async with (
         member.memory.holding("other", take_all),
@@ -100,7 +103,7 @@ async def test_leaf_that_waited_for_memory_sends_each_sample_once():
 
 @EVERY_CALL
 async def test_members_serve_each_other_while_their_queries_hold_all_they_may(method):
-    members = [Member(16 * BATCH.held_bytes) for _ in range(2)]
+    members = [Member(16 * NEEDED_BYTES) for _ in range(2)]
     loop, all_wait = asyncio.get_running_loop(), threading.Barrier(2 * LEAVES_MIN)
 
     async def query(own, peer):

@@ -15,6 +15,7 @@ from loki_py.cluster.status.members import members_of
 from loki_py.cluster.status.relay import StatusRelay
 from loki_py.cluster.status.ring_status import ClusterStatus
 from loki_py.cluster.status.service import StatusService
+from loki_py.cluster.status.surveys import Surveys
 from loki_py.cluster.transport.dispatch import checked_request
 from loki_py.holders.affected import Affected
 from loki_py.model.process_status import ProcessStatus
@@ -58,7 +59,7 @@ class World:
         self.cluster = {}
         self.clock.advance(60 * NS_PER_S)
         own = self.processes["a"]
-        shared = self.members, self.cluster_status, self.ask
+        shared = Surveys("a", self.clock), self.members, self.cluster_status, self.ask
         self.service = StatusService(own, own.calls, self.members()[0], None, *shared)
 
     def members(self):
@@ -70,7 +71,7 @@ class World:
         given = {"etcd": "e:1", "replication_factor": 3, "domains": domains}
         return ClusterStatus(**given | self.cluster)
 
-    async def ask(self, desc, method, request, kind):
+    async def ask(self, desc, method, request, kind, _seconds_max):
         self.called.append(name := desc.instance_id)
         if name in self.down:
             raise InstanceLost(name, "timed out")

@@ -243,7 +243,7 @@ async def test_keys_of_flushed_objects_use_the_day_of_the_newest_entry(
     async with rig.ingester() as ingester:
         await ingester.flush()
 
-    keys = [parts_of_key(key) for key in rig.store.list("")]
+    keys = [parts_of_key(key) for key in sorted(rig.store.list(""))]
     assert [(key.kind, key.day) for key in keys] == [
         ("index", "2023-11-14"),
         ("packs", "2023-11-14"),
