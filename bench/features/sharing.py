@@ -61,7 +61,8 @@ def push(member: Member, tenant: str, streams: list) -> int:
 
 
 def ask(member: Member, tenant: str, route: str, query: str) -> int:
-    body = urlencode({"query": query, "limit": 5_000, "step": 15}).encode()
+    limit = 1_000 if "insights" in route else 5_000
+    body = urlencode({"query": query, "limit": limit, "step": 15}).encode()
     return request(member, tenant, f"{API}/{route}", body, FORM)
 
 

@@ -24,6 +24,10 @@ SHADOWED_SUFFIX = "_extracted"
 METADATA_COLUMNS_MAX = 100
 """How many structured-metadata names get a column; further names share a map."""
 
+READ_CELLS_MAX, READ_COLUMNS_MIN = 1 << 22, 16
+"""Columns take memory for each row, also for nulls. One read has about this many rows
+times columns at most; a row's other memory counts as READ_COLUMNS_MIN columns."""
+
 LEVEL_NAMES = ("detected_level", "level")
 """The metadata names of the log level; they are the first to get their own columns."""
 
@@ -310,6 +314,11 @@ def _map_bytes(rest: "pa.MapArray") -> npt.NDArray[np.int64]:
     offsets = np.asarray(rest.offsets)
     filled: npt.NDArray[np.int64] = sizes[offsets[1:]] - sizes[offsets[:-1]]
     return np.where(null_mask_of(rest), 0, filled) if rest.null_count else filled
+
+
+def rows_max_of(names_count: int) -> int:
+    """Return about the most rows to read at once, given their metadata columns."""
+    return READ_CELLS_MAX // max(names_count, READ_COLUMNS_MIN)
 
 
 def concat(batches: Sequence[EntryBatch]) -> EntryBatch:

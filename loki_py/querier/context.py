@@ -1,10 +1,13 @@
 """The state shared by all parts of one running query."""
 
+import threading
+from collections.abc import Callable
 from concurrent.futures import FIRST_COMPLETED, Future, wait
+from contextvars import Token
 from dataclasses import dataclass, field
 from typing import Any, Self, TypeVar
 
-from loki_py.base.runtime.checkpoints import checkpoint
+from loki_py.base.runtime.checkpoints import checkpoint, current_reserve
 from loki_py.base.runtime.tracebacks import drop_expected_tracebacks
 from loki_py.config.limits import Limits
 from loki_py.errors import ClientGone
@@ -34,14 +37,22 @@ class QueryContext:
     _read_bytes: dict[int, int] = field(default_factory=dict)
     _has_ended: bool = False  # `_ended.done()` would take a lock at each checkpoint
     _ended: "Future[Any]" = field(default_factory=Future)
+    _outer: "Token[Callable[[int], None] | None] | None" = None
 
     def __enter__(self) -> Self:
+        self._outer = current_reserve.set(self._reserve)
         return self
 
     def __exit__(self, _kind: object, error: BaseException | None, _: object) -> None:
         drop_expected_tracebacks(error)
         self._has_ended = True
         self._ended.set_result(None)
+        assert self._outer is not None
+        current_reserve.reset(self._outer)
+        self._outer = None
+
+    def _reserve(self, size_bytes: int) -> None:
+        self.memory.set(threading.current_thread(), size_bytes)
 
     @property
     def read_bytes(self) -> int:

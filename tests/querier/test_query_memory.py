@@ -19,8 +19,9 @@ from loki_py.logql.stages.pipeline import Pipeline
 from loki_py.logql.stages.stage import Wants
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
+from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.executor import QueryExecutor
-from loki_py.querier.memory import QueryMemory
+from loki_py.querier.memory import OutOfBudget, QueryMemory, Reservation
 from loki_py.querier.requests import RangeRequest
 from loki_py.querier.service import Querier
 from loki_py.querier.sources.catalog import Sources
@@ -146,3 +147,13 @@ def test_metadata_names_of_single_lines_get_no_column_each(stages):
     assert len(frame.metadata) + len(frame.columns) <= 3
     labels, index = metadata_labels(frame)
     assert (("n7", "v"),) in [labels[number] for number in index]
+
+
+def test_output_of_templates_is_reserved():
+    batch = batch_of([({"app": "a"}, n, f"{n:05}") for n in range(2_000)])
+    query = parse('{app="a"} | line_format "{{ repeat 1000 __line__ }}"')
+    pipeline = Pipeline(query.stages, Wants(labels=None, line=True))
+    memory = Reservation(QueryMemory(16 << 20), "t")
+
+    with pytest.raises(OutOfBudget), QueryContext("t", memory=memory):
+        pipeline.run(batch, StreamTable(batch.streams))

@@ -1,8 +1,10 @@
 """Checkpoints: where long work lets the scheduler pause or cancel it.
 
 Pure code calls `checkpoint`; `base/runtime/scheduler.py` decides what happens then.
+It calls `reserve` for memory whose size only it can know.
 """
 
+from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Protocol
 
@@ -31,3 +33,15 @@ def checkpoint() -> None:
     job = current_job.get()
     if job is not None:
         job.checkpoint()
+
+
+current_reserve = ContextVar[Callable[[int], None] | None]("reserve", default=None)
+
+
+def reserve(size_bytes: int) -> None:
+    """Tell the current query, if any, that this thread's work takes so much memory.
+
+    Raises: what makes the query wait for memory, and start again.
+    """
+    if (own := current_reserve.get()) is not None:
+        own(size_bytes)

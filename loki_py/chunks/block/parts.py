@@ -4,6 +4,7 @@ A run is the rows of one stream in one block, sorted by time. A *part* is the se
 runs of some adjacent blocks, which are read together.
 """
 
+import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
@@ -21,10 +22,11 @@ Runs: TypeAlias = Mapping[str, npt.NDArray[Any]]
 
 
 class PartSize(NamedTuple):
-    """A part's size limit: blocks are added while `column` sums to <= `sum_max`."""
+    """Blocks are added while `column` sums to <= `sum_max`, and rows to `rows_max`."""
 
     column: Literal["rows", "line_bytes"]
     sum_max: int
+    rows_max: float = math.inf
 
 
 BY_BLOCK = PartSize("rows", 0)
@@ -180,11 +182,13 @@ def _grouped(runs: Runs, size: PartSize) -> Iterator[list[int]]:
     block = runs["block"]
     ends = [*((block[1:] != block[:-1]).nonzero()[0] + 1).tolist(), len(block)]
     sums = np.add.reduceat(runs[size.column], [0, *ends[:-1]]).tolist()
-    edges, total = [0], 0
-    for end, more in zip(ends, sums, strict=True):
-        if len(edges) > 1 and total + more > size.sum_max:
+    counts = np.add.reduceat(runs["rows"], [0, *ends[:-1]]).tolist()
+    edges, total, rows = [0], 0, 0
+    for end, more, count in zip(ends, sums, counts, strict=True):
+        is_full = total + more > size.sum_max or rows + count > size.rows_max
+        if len(edges) > 1 and is_full:
             yield edges
-            edges, total = edges[-1:], 0
+            edges, total, rows = edges[-1:], 0, 0
         edges.append(end)
-        total += more
+        total, rows = total + more, rows + count
     yield edges

@@ -34,7 +34,7 @@ from loki_py.chunks.block.sections import (
 )
 from loki_py.chunks.tables import numbers_of, starts_of, texts_of_lists
 from loki_py.errors import CorruptData
-from loki_py.model.batch import EntryBatch, Rows, StreamIndex
+from loki_py.model.batch import EntryBatch, Rows, StreamIndex, rows_max_of
 from loki_py.model.labels import LabelSet
 from loki_py.model.results import Floats
 from loki_py.model.runs import StreamRuns
@@ -258,6 +258,9 @@ class BlockFile:
                 self.check_footer()
             return parts
         runs = self._runs_of(tenant)
+        own = self._blocks[runs["block"][0] : runs["block"][-1] + 1]
+        names = {name for info in own for name in info.metadata_names}
+        size = size._replace(rows_max=rows_max_of(len(names)))
         parts = parts_of(tenant, runs, wanted, size, start_ns=start_ns, end_ns=end_ns)
         count = sum(len(part.runs["run"]) for part in parts)
         if (is_in_footer := count == len(runs["run"])) or count <= CACHED_RUNS_MAX:

@@ -11,15 +11,12 @@ import numpy.typing as npt
 
 from loki_py.chunks.pack.footer import PackFooter
 from loki_py.errors import Undecodable
-from loki_py.model.batch import Rows, StreamIndex, Timestamps
+from loki_py.model.batch import Rows, StreamIndex, Timestamps, rows_max_of
 from loki_py.model.labels import LabelSet, labels_of_canonical
 from loki_py.model.runs import StreamRuns, run_starts
 
 PART_ROW_GROUPS_MAX = 32
 """The maximum number of row groups in each result of `PackSelection.split`."""
-
-PART_ROWS_MAX = 1 << 18
-"""About the most rows in each such result; it matters only for very short lines."""
 
 _FIRST_NS, _LAST_NS = -(1 << 63), (1 << 63) - 1
 
@@ -237,7 +234,8 @@ class PackSelection:
         least = -(-line_bytes_max // PART_ROW_GROUPS_MAX)
         sizes = np.maximum(self.footer.line_bytes[self.row_groups], least)
         rows = self.footer.parquet.rows[self.row_groups]
-        sizes = np.maximum(sizes, rows * line_bytes_max // PART_ROWS_MAX)
+        rows_max = rows_max_of(len(self.footer.metadata_columns))
+        sizes = np.maximum(sizes, rows * line_bytes_max // rows_max)
         if sizes.sum() <= line_bytes_max:
             return [self] if self else []
         part = (np.cumsum(sizes) - sizes) // line_bytes_max

@@ -118,7 +118,8 @@ class IngesterState:
             if head is None:
                 head = generation.heads[tenant] = Head(self.tables[tenant])
             own_bytes = size_bytes * (end - start) // len(refs)
-            head.append((group.rows, start, end), refs[start:end], own_bytes)
+            rows = group.rows, start, end
+            generation.bytes += head.append(rows, refs[start:end], own_bytes)
             self.appended_ns[tenant] = now_ns
             if oldest_ns[tenant] < generation.oldest_ns.get(tenant, math.inf):
                 generation.oldest_ns[tenant] = oldest_ns[tenant]

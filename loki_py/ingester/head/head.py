@@ -19,7 +19,13 @@ from loki_py.ingester.head.rows import HeadRows, HeadSection
 from loki_py.ingester.head.stream_slots import NEVER_NS, grown
 from loki_py.ingester.head.stream_table import Refs, TenantStreams
 from loki_py.model.arrow_batch import RowRange, own_rows_of
-from loki_py.model.batch import EntryBatch, Timestamps, concat
+from loki_py.model.batch import (
+    METADATA_COLUMNS_MAX,
+    EntryBatch,
+    Timestamps,
+    concat,
+    rows_max_of,
+)
 from loki_py.model.runs import run_starts
 
 SECTION_BYTES = 2 << 20
@@ -40,6 +46,12 @@ STAGED_MAX = 128
 
 ROW_OVERHEAD_BYTES = 24
 """The bytes that a row needs for its ref, timestamp and line offset."""
+
+CELL_BYTES = 4
+"""A head counts as at least this for each row and metadata name.
+
+A cut gives every name a column of all rows, which takes twice as much even for nulls.
+"""
 
 _NO_REFS = np.zeros(0, np.uint32)
 
@@ -105,13 +117,18 @@ class Head:
         self._staged: list[RowRange] = []
         self._staged_refs: list[Refs] = []
         self._staged_bytes = 0
+        self._names: set[str] = set()
+        self._rows_count = self._cells_bytes = self._counted_bytes = 0
         self._closed: tuple[HeadSection, ...] = ()
         self._open = _OpenSection()
         self._oldest_ns = np.zeros(0, np.int64)
         self._newest_ns = np.zeros(0, np.int64)
 
-    def append(self, rows: RowRange, refs: Refs, size_bytes: int) -> None:
-        """Add rows of about this size, given the ref of each one's stream."""
+    def append(self, rows: RowRange, refs: Refs, size_bytes: int) -> int:
+        """Add rows of about this size, given the ref of each one's stream.
+
+        Returns how many further bytes the head now counts as; see CELL_BYTES.
+        """
         if size_bytes >= LONG_BYTES:
             self.index_staged()  # so that the large push need not be copied
         self._staged.append(rows)
@@ -119,6 +136,9 @@ class Head:
         self._staged_bytes += size_bytes
         if self._staged_bytes >= LONG_BYTES or len(self._staged) >= STAGED_MAX:
             self.index_staged()
+        further_bytes = max(self._cells_bytes - self._counted_bytes - size_bytes, 0)
+        self._counted_bytes += size_bytes + further_bytes
+        return further_bytes
 
     def index_staged(self) -> int:
         """Make the staged pushes readable; return how many there were."""
@@ -134,8 +154,13 @@ class Head:
         table = self._table
         is_newer = runs.ascending & (runs.oldest_ns > table.newest_ns[runs.ref])
         self._note_bounds(runs, table)
+        if len(self._names) < METADATA_COLUMNS_MAX:
+            self._names.update(batch.metadata)
+        self._rows_count += len(batch)
+        self._cells_bytes = CELL_BYTES * self._rows_count * len(self._names)
         self._open.append(batch, size_of(batch), runs.ref[~is_newer])
-        if self._open.bytes >= SECTION_BYTES:
+        is_wide = self._open.rows_count >= rows_max_of(len(self._names))
+        if self._open.bytes >= SECTION_BYTES or is_wide:
             self._open.merge()
             self._closed += (self._open.snapshot(self._closed, is_closed=True),)
             self._open = _OpenSection()
@@ -197,7 +222,7 @@ class _OpenSection:
     """The newest batches of a head, each with its size."""
 
     def __init__(self) -> None:
-        self.bytes = 0
+        self.bytes = self.rows_count = 0
         self._batches: list[tuple[EntryBatch, int]] = []
         self._unmerged_count = 0
         self._unordered: list[Refs] = []
@@ -205,6 +230,7 @@ class _OpenSection:
 
     def append(self, batch: EntryBatch, size_bytes: int, unordered: Refs) -> None:
         self.bytes += size_bytes
+        self.rows_count += len(batch)
         self._batches.append((batch, size_bytes))
         self._unmerged_count += 1
         self._snapshot = None

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from io import StringIO
 from sys import getsizeof
 
+from loki_py.base.runtime.checkpoints import reserve
 from loki_py.errors import LimitExceeded
 from loki_py.logql.template.errors import CallFailed
 from loki_py.logql.template.utf8 import size_of
@@ -17,6 +18,9 @@ INTERMEDIATE_BYTES_MAX = 16 * 1024 * 1024
 
 OUTPUT_BYTES_MAX = 64 * 1024 * 1024
 """The maximum total template output for one response, or for one batch of lines."""
+
+OUTPUT_COPIES = 3
+"""While output is rendered and joined, it takes this many times its size."""
 
 LABELS_BYTES_MAX = 256 * 1024 * 1024
 """The maximum total size of parsed labels for one response, or one batch of lines.
@@ -74,6 +78,8 @@ class OutputBudget:
                 f"which is more than {OUTPUT_BYTES_MAX} at once; consider shorter "
                 "output or a lower limit"
             )
+        if self.size >> 20 != (self.size - size) >> 20:
+            reserve(OUTPUT_COPIES * self.size)
 
 
 def check_labels(size: int, *, lines: int) -> None:
