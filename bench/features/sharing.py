@@ -168,6 +168,7 @@ def main() -> None:
     parser.add_argument("--members", type=int, default=3)
     args = parser.parse_args()
     settings = UNLIMITED | SMALL_STORE | {"ingester.hot_tier_size": "1GB"}
+    settings["compactor.compaction_interval"] = "0s"  # its CPU would count as a query's
     with (
         tempfile.TemporaryDirectory() as folder,
         LocalCluster(Path(folder), args.members, settings=settings) as cluster,
@@ -177,3 +178,5 @@ def main() -> None:
             contend(members, fill(members[0], args.lines), args.seconds)
         if args.tenants:
             list_tenants(members, args.tenants)
+        for each in members:
+            each.kill()  # a clean stop would wait for their compactions
