@@ -20,5 +20,28 @@ CORRECTIONS = {
 }
 """By the name of a step in `mixture`."""
 
-OUTDATED_TESTS: dict[str, str] = {}
-"""The oracle's tests that must fail, each with the wrong result that it expects."""
+OUTDATED_TESTS = {
+    "tests/api/http/test_parameter_values.py": "an internal function that has moved",
+    "tests/api/push/test_large_bodies.py::"
+    "test_large_body_is_decoded_in_a_child_process": "no memory for each entry",
+    "tests/api/query/test_tail_route.py::"
+    "test_bad_parameter_is_answered_before_the_upgrade": "no header X-Query-Id",
+    "tests/api/query/test_tail_route.py::"
+    "test_bad_request_is_answered_before_the_upgrade": "no header X-Query-Id",
+    "tests/api/syslog/test_syslog_service.py": "an internal module for mixed tenants",
+    "tests/api/test_web_ui.py::"
+    "test_ui_files_stay_within_their_size_budget": "no pages of queries and tenants",
+    "tests/cli/test_client_commands.py::"
+    "test_compact_prints_the_result_and_fails_if_a_day_has_a_problem": "one member",
+    "tests/cli/test_settings.py::"
+    "test_cluster_of_loki_without_a_replication_factor_gets_a_note": "one replica",
+    "tests/client/test_proxies.py::"
+    "test_a_tail_goes_through_the_proxy": "no query before the tail",
+    "tests/client/test_tail.py::"
+    "test_tail_deduplication_forgets_old_timestamps": "no horizon",
+    "tests/client/test_tail.py::"
+    "test_tail_deduplication_remembers_a_bounded_number_of_entries": "no horizon",
+    "tests/client/test_tail.py::"
+    "test_tail_interrupted_before_its_first_entry_misses_nothing": "no horizon",
+}
+"""The oracle's tests that must fail, each with what it wrongly expects."""
