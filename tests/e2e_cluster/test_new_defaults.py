@@ -120,6 +120,21 @@ def test_with_tokens_only_members_are_served_once_all_are_upgraded(tmp_path, rel
         assert read(nodes[1]) == [*lines, "last"]
 
 
+def test_tokens_can_be_turned_on_for_a_reader_before_any_ingester(tmp_path):
+    with Cluster(tmp_path, **{FACTOR: "1"}) as cluster:
+        [writer] = cluster.add("writer", target="write")
+        reader = cluster.spawn("reader", target="read", **TOKENS)
+        reader.wait_ready()
+        assert push(writer, "line") == 204
+        assert read(reader) == ["line"]
+
+        writer.settings |= TOKENS
+        upgrade(writer)
+
+        until(lambda: is_refused(writer))
+        until(lambda: read(reader) == ["line"])
+
+
 def test_one_confirmation_ends_the_hold_of_every_compactor(tmp_path):
     period = "limits_config.retention_period"
 

@@ -26,6 +26,7 @@ from loki_py.app.member.shared_formats import LEDGERS, TENANCY
 from loki_py.base.runtime.lifecycle import Hooks, ReadinessCheck, Service
 from loki_py.base.time_units import NS_PER_S
 from loki_py.cluster.loads.exchange import LoadExchange
+from loki_py.cluster.proofs.reports import some_cannot_prove
 from loki_py.cluster.protocols import ServedIngester
 from loki_py.cluster.replicas.copies import ReplicatedCopies
 from loki_py.cluster.replicas.remote_fragments import Peer
@@ -134,11 +135,19 @@ class Cluster:
             self.rings.heartbeats.reason_not_ready,
         ]
         if self.base.config.security.enabled:
-            checks.append(self.proofs.reporter.security.reason_not_ready)
+            checks.append(self._key_check)
         if self.membership is not None:
             checks.append(self.membership.reason_not_ready)
             checks.append(self.proofs.reporter.reason_not_ready)
         return checks
+
+    def _key_check(self) -> str | None:
+        """While tokens are being turned on, no ingester may have made the key yet."""
+        reporter = self.proofs.reporter
+        reason = reporter.security.reason_not_ready()
+        if reason and some_cannot_prove(reporter.processes.writable()):
+            return None
+        return reason
 
     def services(self) -> dict[str, Service]:
         """Return the services that start before any component."""
