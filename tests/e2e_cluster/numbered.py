@@ -24,8 +24,7 @@ class Numbered:
     Attributes:
         writers, readers: the processes that get the requests, in turn.
         acked: every line below this number is acknowledged.
-        good: the number of correct responses without a warning.
-        warned: the number of responses that warn that lines may be missing.
+        good: the number of correct responses.
         wrong: descriptions of the incorrect responses that had the status 200.
         failed: the error messages of failed queries.
         refused: the error messages of failed pushes.
@@ -34,7 +33,7 @@ class Numbered:
     def __init__(self, writers, readers=None, *, name="numbered"):
         self.writers, self.readers = list(writers), list(readers or writers)
         self.name, self.start_ns = name, time.time_ns()
-        self.acked = self.good = self.warned = 0
+        self.acked = self.good = 0
         self.wrong, self.failed, self.refused = [], [], []
         self._stopping = threading.Event()
         self._busy = {self._push: threading.Lock(), self._query: threading.Lock()}
@@ -57,13 +56,13 @@ class Numbered:
 
     def wait_for_progress(self, requests=10):
         """Wait until this many more pushes and queries have succeeded."""
-        acked, responses = self.acked, self.good + self.warned
+        acked, responses = self.acked, self.good
         until(
             lambda: (
                 self.wrong
                 or (
                     self.acked >= acked + requests * STREAMS
-                    and self.good + self.warned >= responses + requests
+                    and self.good >= responses + requests
                 )
             ),
             seconds=90,
@@ -117,11 +116,8 @@ class Numbered:
         body = json.loads(response.body)
         check = self._lacks_in_lines if wants_lines else self._lacks_in_count
         lacking, surplus = check(body["data"]["result"], acked)
-        is_warned = any("may be missing" in text for text in body.get("warnings", ()))
-        if surplus or (lacking and not is_warned):
+        if surplus or lacking:
             self.wrong.append(f"{lacking} of {acked} lines lacking, {surplus} too many")
-        elif is_warned:
-            self.warned += 1
         else:
             self.good += 1
 

@@ -90,7 +90,7 @@ def check_any_one_may_be_down(cluster, load, ingesters):
 def report(event, load, whole_s=0.0):
     figures = {
         "event": event,
-        "right": load.good + load.warned,
+        "right": load.good,
         "wrong": len(load.wrong),
         "failed": len(load.failed),
         "refused_pushes": len(load.refused),
@@ -130,7 +130,6 @@ def test_ingester_that_restarts_without_its_entries_is_repaired(new_cluster, los
 
     report(f"lost: {lost}", load, whole_s)
     assert_no_request_failed(load)
-    assert load.warned == 0
 
 
 def test_forgetting_a_dead_ingester_starts_a_repair_and_no_request_fails(new_cluster):
@@ -168,7 +167,7 @@ def test_queries_fail_while_a_second_ingester_is_down_during_a_repair(new_cluste
     assert all("the lost disk of write-1 counts too" in text for text in load.failed)
 
 
-def test_losing_two_disks_makes_queries_warn_of_possible_data_loss(new_cluster):
+def test_losing_two_disks_fails_queries_until_the_loss_is_accepted(new_cluster):
     cluster = new_cluster()
     front, (a, b, c) = started(cluster)
     with Numbered([front]) as load:
@@ -179,16 +178,19 @@ def test_losing_two_disks_makes_queries_warn_of_possible_data_loss(new_cluster):
         began_s = time.monotonic()
         cluster.heal()
         until(lambda: not front.status()["cluster"]["repairs"], seconds=REPAIR_S_MAX)
-        whole_s, good = time.monotonic() - began_s, load.good
-        load.wait_for_progress()
+        whole_s, good, failed = time.monotonic() - began_s, load.good, len(load.failed)
+        until(lambda: len(load.failed) >= failed + 10, seconds=90)
 
     report("two lost disks", load, whole_s)
-    assert load.good == good
+    assert (load.good, load.wrong) == (good, [])
+    assert "ingester write-1 and write-2 is lost" in load.failed[-1]
     [loss] = front.status()["cluster"]["losses"]
     assert "ingester write-1 and write-2 is lost" in loss["warning"]
     assert front.metric("loki_py_ring_possible_losses") == 1
     front.post_to_ring(accept=loss["id"])
     until(lambda: not front.status()["problems"])
+    with front.api() as api:
+        until(lambda: api.query_range('{app="numbered"}').status == 200)
 
 
 @pytest.mark.parametrize(

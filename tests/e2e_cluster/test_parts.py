@@ -187,14 +187,15 @@ def test_queries_fail_until_dead_ingesters_are_forgotten(own_cluster):
     querier.post_to_ring(forget=victims[0].name)
     until(lambda: f"lost disk of {victims[0].name} counts too" in response().text)
     querier.post_to_ring(forget=victims[1].name)
-    until(lambda: response().status == 200 and "may be missing" in response().text)
+    until(lambda: "accept-loss" in response().text)
+    assert response().status == 500
     for path in ("labels", "series", "index/stats", "index/volume"):
         with querier.api() as api:
             params = {"query": load.selector, "match[]": load.selector}
-            assert "may be missing" in api.get(f"/loki/api/v1/{path}", **params).text
+            assert "accept-loss" in api.get(f"/loki/api/v1/{path}", **params).text
     [loss] = querier.status()["cluster"]["losses"]
     querier.post_to_ring(accept=loss["id"])
-    until(lambda: response().status == 200 and "may be missing" not in response().text)
+    until(lambda: response().status == 200 and "warnings" not in response().text)
 
 
 def _ring_without(node, victims):
