@@ -41,6 +41,13 @@ class Pods:
     def named(self, part):
         return [name for name in self._containers if part in name]
 
+    def last_words_of(self, part):
+        """Wait for the end of a pod that cannot run here, and return its log."""
+        (name,) = self.named(part)
+        del self._containers[name]
+        self._engine("wait", name)
+        return self._engine.log_of(name)
+
     def pass_probes(self):
         """Return whether all pods pass their HTTP probes; fail if one has ended."""
         for name, container in self._containers.items():

@@ -75,6 +75,8 @@ def test_two_tenants_keep_their_lines_through_outages(engine, images, pods_of, l
     pods = pods_of(CLUSTER)
     start_bucket(engine, images)
     pods.start()
+    # It needs an API server, which tests/helm/test_chart_installed.py has.
+    assert "KUBERNETES_SERVICE_HOST is not set" in pods.last_words_of("rollout")
     until(pods.pass_probes, seconds=READY_S_MAX)
     url = f"http://{engine.address_of(pods.named('gateway')[0])}:8080"
     tenants = [Tenant(engine, url, name) for name in ("team-a", "team-b")]
