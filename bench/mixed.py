@@ -47,6 +47,7 @@ from bench.workloads.real_logs import RealLogs
 from bench.workloads.sparse_logs import SparseLogs
 from bench.workloads.varied_logs import VariedLogs
 from launcher.ports import free_port
+from launcher.programs import start_listening
 
 DISK_STATES = ("hot", "flushed", "compacted")
 S3_STATES = ("s3", "s3_replicas", "s3_compacted", "s3_changed")
@@ -95,7 +96,7 @@ class Run:
         self.bodies: dict[str, list[Path]] = {form: [] for form in args.formats}
         self._line_bytes = 0
         self._has_lines = np.zeros(len(self.workload.streams), np.bool_)
-        self._expected = expected_of(self.queries, self._stored_frames())
+        self.expected = expected_of(self.queries, self._stored_frames())
         if args.real:
             args.megabytes = round(self._line_bytes / 1e6, 1)
         self.report(
@@ -158,7 +159,7 @@ class Run:
         self, store: Store, state: str, queries: Sequence[Query], measured="query"
     ) -> None:
         for query in filter(store.supports, queries):
-            expected = self._expected[query.name]
+            expected = self.expected[query.name]
             repeats = range(self.args.repeat if measured == "query" else 1)
             runs = [store.measure(query, expected.result) for _ in repeats]
             median = sorted(runs, key=lambda run: run["seconds"])[len(runs) // 2]
@@ -214,16 +215,20 @@ def delayed_bucket(folder: Path):
     sys.path.append(str(Path(__file__).parents[1] / "tests"))
     from fakes.minio_server import MinioServer  # noqa: PLC0415
 
-    from launcher.programs import start_listening  # noqa: PLC0415
+    with MinioServer(folder) as minio, proxy_of(minio.port) as port:
+        yield minio, minio.new_bucket(), port
 
-    with MinioServer(folder) as minio:
-        port = free_port()
-        command = [sys.executable, delay_proxy.__file__, str(port), str(minio.port)]
-        with start_listening(lambda: (command, port)) as proxy:
-            try:
-                yield minio, minio.new_bucket(), port
-            finally:
-                proxy.kill()
+
+@contextlib.contextmanager
+def proxy_of(target_port: int, delay_s: float = delay_proxy.DELAY_S) -> Iterator[int]:
+    """Yield the port of a new delay proxy."""
+    port = free_port()
+    command = [sys.executable, delay_proxy.__file__, str(port), str(target_port)]
+    with start_listening(lambda: ([*command, f"--delay={delay_s}"], port)) as proxy:
+        try:
+            yield port
+        finally:
+            proxy.kill()
 
 
 def size_of(minio, bucket: str) -> int:
@@ -231,16 +236,17 @@ def size_of(minio, bucket: str) -> int:
     return sum(each["Size"] for page in pages for each in page["Contents"])
 
 
+def add_replicas(run: Run, bucket_settings: Mapping[str, str]) -> None:
+    """Flush further copies of the lines, each at other times."""
+    for number in range(1, REPLICAS):
+        own = {"common.instance_id": f"replica-{number}"}
+        with run.started({**bucket_settings, **FORGETFUL, **own}) as store:
+            store.fill("json", run.bodies["json"], run.flushes, phase=number / REPLICAS)
+
+
 def measure_s3(run: Run) -> None:
     with delayed_bucket(run.folder / "minio") as (minio, bucket, port):
         delayed = minio.settings(bucket, port=port), f"http://127.0.0.1:{port}"
-
-        def add_replica(number: int) -> None:
-            own = {"common.instance_id": f"replica-{number}"}
-            with run.started(minio.settings(bucket) | FORGETFUL | own) as store:
-                store.fill(
-                    "json", run.bodies["json"], run.flushes, phase=number / REPLICAS
-                )
 
         def query(state: str) -> None:
             run.report(
@@ -258,8 +264,7 @@ def measure_s3(run: Run) -> None:
         if run.wants("s3"):
             query("s3")
         if run.wants("s3_replicas"):
-            for number in range(1, REPLICAS):
-                add_replica(number)
+            add_replicas(run, minio.settings(bucket))
             query("s3_replicas")
         if run.wants("s3_compacted", "s3_changed"):
             with run.started(delayed[0] | NO_DELAY, delayed[1]) as store:
@@ -303,8 +308,9 @@ def measure_peer(run: Run, peer: Store, state: str) -> None:
         run.write(peer, state, "otlp")
 
 
-def arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+def workload_parser(description: str) -> argparse.ArgumentParser:
+    """Return a parser of the options that `Run` needs."""
+    parser = argparse.ArgumentParser(description=description.splitlines()[0])
     parser.add_argument("--megabytes", type=float, default=400)
     parser.add_argument("--days", type=int, default=1)
     parser.add_argument("--flushes", type=int, default=12, help="flushes per day")
@@ -314,17 +320,23 @@ def arguments() -> argparse.Namespace:
     logs.add_argument("--sparse", action="store_true")
     logs.add_argument("--varied", action="store_true")
     parser.add_argument("--streams", type=int, help="multiply the real logs")
-    parser.add_argument("--growth", action="store_true")
     parser.add_argument("--repeat", type=int, default=1, help="runs of each query")
-    parser.add_argument("--states", **some_of(*DISK_STATES, *S3_STATES))
     parser.add_argument(
         "--only", default="", help="a regular expression of query names"
     )
+    parser.set_defaults(formats=("json",))
+    add_server_options(parser)
+    return parser
+
+
+def arguments() -> argparse.Namespace:
+    parser = workload_parser(__doc__)
+    parser.add_argument("--growth", action="store_true")
+    parser.add_argument("--states", **some_of(*DISK_STATES, *S3_STATES))
     parser.add_argument(
         "--no-otlp", dest="formats", action="store_const", const=("json",),
         default=tuple(TENANTS), help="do not measure OTLP pushes",
     )  # fmt: skip
-    add_server_options(parser)
     parser.add_argument("--loki", nargs=2, metavar=("URL", "PID"))
     parser.add_argument("--loki-s3", nargs=3, metavar=("URL", "PID", "PROXY_URL"))
     parser.add_argument("--victorialogs", nargs=2, metavar=("URL", "PID"))

@@ -1,6 +1,10 @@
 """A proxy that gives a local S3 the latency of a remote one, and counts its traffic.
 
     delay_proxy.py PORT TARGET_PORT      both on 127.0.0.1; GET /_counts has the counts
+                   --delay SECONDS
+
+`trips` is the longest chain of requests of which each began after the one before had
+its response. Work between requests lengthens it too, unless the delay is far longer.
 
 The proxy does not parse HTTP: it treats the first bytes that a client sends after a
 response as a new request, so clients must not pipeline. Bandwidth is not limited.
@@ -19,9 +23,10 @@ COUNTS_PATH = "/_counts"
 
 
 class DelayProxy:
-    def __init__(self, target_port: int) -> None:
+    def __init__(self, target_port: int, delay_s: float) -> None:
         self._target_port = target_port
-        self._counts = {"requests": 0, "read_bytes": 0, "written_bytes": 0}
+        self._delay_s = delay_s
+        self._counts = {"requests": 0, "trips": 0, "read_bytes": 0, "written_bytes": 0}
 
     async def serve(self, port: int) -> None:
         server = await asyncio.start_server(
@@ -59,7 +64,9 @@ class DelayProxy:
                 if has_responded:
                     has_responded = False
                     self._counts["requests"] += 1
-                    await asyncio.sleep(DELAY_S)
+                    trip = self._counts["trips"] + 1
+                    await asyncio.sleep(self._delay_s)
+                    self._counts["trips"] = max(self._counts["trips"], trip)
                 self._counts["written_bytes"] += len(data)
                 far_writer.write(data)
                 await far_writer.drain()
@@ -73,8 +80,9 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("port", type=int)
     parser.add_argument("target_port", type=int)
+    parser.add_argument("--delay", type=float, default=DELAY_S)
     args = parser.parse_args()
-    uvloop.run(DelayProxy(args.target_port).serve(args.port))
+    uvloop.run(DelayProxy(args.target_port, args.delay).serve(args.port))
 
 
 if __name__ == "__main__":

@@ -76,17 +76,18 @@ class Store:
         """Push and flush alternately.
 
         Args:
+            flushes: how often; with 0, nothing is flushed.
             phase: shifts the flushes by this fraction (0 to 1) of the flush interval,
                 so that replicas can flush at different times.
         """
         url = self.url + self.push_paths[form]
         headers = {**self._headers(form), "Content-Type": FORMATS[form][1]}
         ends = {
-            math.ceil(len(bodies) * (n - phase) / flushes) for n in range(flushes + 1)
+            math.ceil(len(bodies) * (n + 1 - phase) / flushes) for n in range(flushes)
         }
         for count, body in enumerate(bodies, 1):
             request(url, body.read_bytes(), headers)
-            if count in ends or count == len(bodies):
+            if count in ends or (flushes and count == len(bodies)):
                 self.flush()
         self._await_disk()
 

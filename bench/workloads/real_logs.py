@@ -34,7 +34,8 @@ FIELD_VALUES_MAX = 50
 """The maximum number of distinct values in a field that queries group by."""
 STATUS_KEY = r'"([\w.]*(?:status|code)\w*)": ?[1-5][0-9][0-9][,}]'
 DURATION_KEY = r'"([\w.]*(?:took|duration|latency|elapsed)\w*)": ?[0-9]+[,}]'
-"""How the keys of a JSON line's status and duration are recognized."""
+SESSION_KEY = r'"([\w.]*(?:session|user|client)\w*)": ?"[^"]+"'
+"""How the keys of a JSON line's status, duration and session are recognized."""
 INSIGHT_NS = 4 * HOUR_NS
 NUMBER = r"\b(?P<n>[0-9]{2,3})\b"
 BRACKETED = r"\[(?P<n>[A-Za-z]+)\]"
@@ -100,7 +101,7 @@ class RealLogs:
     def queries(self) -> list[Query]:
         kinds = (
             self._limited, self._searches, self._counts, self._parsed, self._requests,
-            self._insights, self._index,
+            self._distinct, self._insights, self._index,
         )  # fmt: skip
         return [query for kind in kinds for query in kind()]
 
@@ -295,6 +296,24 @@ class RealLogs:
                 yield Query.over(
                     self, name, text, reference, where, streams=streams, logsql=twin
                 )
+
+    def _distinct(self) -> Iterator[Query]:
+        """Yield a count of the values of an id that repeats, such as a session."""
+        key = self._key(SESSION_KEY)
+        if not key:
+            return
+        has_key = self._sample.filter(_value_at(key).is_not_null())
+        service = has_key["service_name"].mode().sort()[0]
+        selector, name = f"{{service_name={_quoted(service)}}}", re.sub(r"\W", "_", key)
+        span_s = (self.end_ns - self.start_ns) // NS_PER_S
+        parsed = f'{selector} | json | __error__="" | {name}!=""'
+        yield Query.over(
+            self, "distinct_json_values",
+            f"count(sum by ({name}) (count_over_time({parsed} [{span_s}s])))",
+            Samples(span_s, value=_value_at(key).n_unique()), _value_at(key) != "",
+            streams=service == SERVICE, route="query",
+            logsql=f"{selector} | stats count_uniq({_quoted(key)}) value",
+        )  # fmt: skip
 
     def _insights(self) -> Iterator[Query]:
         yield Query.over(
