@@ -82,7 +82,7 @@ MAY_DO_IO = {
     "importing.loki.bucket", "importing.loki.catalog", "importing.loki.days",
     "importing.pipeline", "importing.pipes", "importing.sources",
     "ingester.blocks.cutter", "ingester.blocks.damaged_files",
-    "ingester.blocks.fragments", "ingester.blocks.sidecars", "ingester.blocks.store",
+    "ingester.blocks.fragments", "ingester.blocks.pack_copies", "ingester.blocks.store",
     "ingester.blocks.unflushed",
     "ingester.flush.audit", "ingester.flush.checks", "ingester.flush.eviction",
     "ingester.flush.flusher", "ingester.flush.handover", "ingester.flush.hot_tier",

@@ -10,8 +10,8 @@ from typing import Any, Protocol, TypeVar
 
 from loki_py.errors import DataUnreadable
 from loki_py.querier.context import QueryContext
-from loki_py.querier.plan.planner import LeafScan
 from loki_py.querier.plan.sampling import INTERVALS, Extent, Sampling
+from loki_py.querier.plan.tasks import LeafScan
 from loki_py.querier.service import LeafOutcome, Querier
 from loki_py.scan.evaluators import Evaluator
 from loki_py.scan.spec import Scan

@@ -17,7 +17,7 @@ from loki_py.logql.exec.stream_table import StreamTable
 from loki_py.model.results import Labels
 from loki_py.querier.context import QueryContext
 from loki_py.querier.metadata.volume import VolumeCounter, Volumes
-from loki_py.querier.plan.planner import LeafScan
+from loki_py.querier.plan.tasks import LeafScan
 from loki_py.querier.service import Querier
 from loki_py.querier.sources.index import StoreIndex
 from loki_py.scan.spec import Columns, Scan

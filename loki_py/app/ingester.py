@@ -41,7 +41,7 @@ from loki_py.querier.exec.division import Delegates
 from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.exec.shards import QueryShards
 from loki_py.querier.memory import QueryMemory
-from loki_py.querier.sources.pack_readers import PackCaches
+from loki_py.querier.plan.pack_caches import PackCaches
 from loki_py.querier.tail.service import TailSlots
 from loki_py.storage.abc import ObjectStore
 

@@ -1,7 +1,7 @@
 """The state shared by all parts of one running query."""
 
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextvars import Token
 from dataclasses import dataclass, field
@@ -74,6 +74,11 @@ class QueryContext:
             wait((future, self._ended), return_when=FIRST_COMPLETED)
         self.checkpoint()
         return future.result()
+
+    def wait_for_any(self, futures: "Sequence[Future[Any]]") -> None:
+        """Wait until one of the futures is done, or the query has ended."""
+        if futures:
+            wait((*futures, self._ended), return_when=FIRST_COMPLETED)
 
     def expect(self, *, chunks_count: int, line_bytes: int) -> None:
         """Record the index's estimate of what a leaf will read, and check the limits.

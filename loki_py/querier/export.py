@@ -12,7 +12,7 @@ from loki_py.logql.exec.export_leaf import BATCH_ROWS_MAX, ExportEvaluator, samp
 from loki_py.logql.parser import parse
 from loki_py.model.results import Matrix
 from loki_py.querier.context import QueryContext
-from loki_py.querier.plan.planner import LeafScan
+from loki_py.querier.plan.tasks import LeafScan
 from loki_py.querier.requests import RangeRequest
 from loki_py.querier.service import LeafOutcome, Querier
 from loki_py.querier.sources.federation import with_tenants_apart

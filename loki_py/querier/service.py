@@ -44,7 +44,8 @@ from loki_py.querier.memory import QueryMemory, Reservation
 from loki_py.querier.meter import Meter, current_meter
 from loki_py.querier.metrics import QueryMetrics
 from loki_py.querier.plan.explain import LeafPlan, steps_of
-from loki_py.querier.plan.planner import LeafScan, Planner
+from loki_py.querier.plan.planner import plan_of
+from loki_py.querier.plan.tasks import LeafScan
 from loki_py.querier.refreshes import Refresh, refresh_of
 from loki_py.querier.requests import (
     InstantRequest,
@@ -393,11 +394,11 @@ class Querier:
         sharded = self._shards.scanner() if self._shards and is_shardable else None
 
         def plan_and_execute() -> None:
-            planners = [Planner(leaf, each, run.stats) for each in selected.tenants]
+            plans = [plan_of(leaf, each, run.stats) for each in selected.tenants]
             if sharded:
-                sharded(run, planners[0])
+                sharded(run, plans[0])
             else:
-                run.scan(planners, [k for p in planners for k in p.unopened(p.packs)])
+                run.scan(plans)
             if then:
                 threads.run_if_free(then)
 
@@ -411,7 +412,9 @@ class Querier:
         copies = Skipped(other_replicas=read.chunks_repeated)
         skipped = Skipped.total_of([selected.skipped, copies])
         steps = steps_of(skipped, read) if context.explain else ()
-        plan = LeafPlan(leaf.scan.matchers, chunks, steps, run.listed, run.tasks_count)
+        ran = {name: cost for name, cost in run.costs.by_name.items() if cost.batches}
+        tasks = run.listed, run.tasks_count
+        plan = LeafPlan(leaf.scan.matchers, chunks, steps, *tasks, ran)
         return LeafOutcome(selected, read, skipped, plan)
 
     async def _response(

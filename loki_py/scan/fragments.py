@@ -9,7 +9,7 @@ decides how each is read (`querier/plan/`). Each source has its own kind:
 
 import hashlib
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
 import numpy as np
@@ -78,11 +78,6 @@ class Fragment(ABC):
         return int(self.runs.max_ns.max())
 
     @property
-    def waits(self) -> bool:
-        """Whether `fetch` is likely to block, so that it is worth a thread."""
-        return not self.is_local
-
-    @property
     def run_bytes(self) -> npt.NDArray[np.int64] | None:
         """The line bytes of each run; None if unknown without reading the lines."""
         return None
@@ -100,12 +95,14 @@ class Fragment(ABC):
         """
         return ""
 
-    @abstractmethod
     def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:
         """Return the rows that match the scan's streams and time, in any order.
 
+        Not for fragments that a step of the plan must open first.
+
         Raises: DataUnreadable, Unavailable.
         """
+        raise NotImplementedError
 
     def read_timestamps(
         self, columns: Columns, stats: ReadStats
@@ -113,10 +110,6 @@ class Fragment(ABC):
         """Return each stream's timestamps; None if the columns require `read`."""
         del columns, stats
         return None
-
-    def fetch(self, columns: Columns, stats: ReadStats) -> Callable[[], EntryBatch]:
-        """Do the I/O of `read`; return a function that does the remaining CPU work."""
-        return lambda: self.read(columns, stats)
 
     def restrict(self, scope: Scope) -> "Fragment | None":
         """Return the rows in the scope; None if there are none."""

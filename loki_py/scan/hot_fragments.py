@@ -1,24 +1,38 @@
 """Fragments of block files, as a plan needs them to use the packs of their flush."""
 
 from abc import abstractmethod
-from typing import NamedTuple
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 
-from loki_py.model.batch import Rows
-from loki_py.model.runs import StreamRuns
+import numpy as np
+
+from loki_py.model.batch import StreamIndex
 from loki_py.scan.fragments import Fragment
 
 
-class FlushedFile(NamedTuple):
-    """A block file in the hot tier.
+@dataclass(frozen=True, slots=True, eq=False)
+class FlushScan:
+    """What a scan has selected of one flush in the hot tier.
 
     Attributes:
-        sidecars: a path for each pack of its flush; see `chunks.pack.sidecar`.
-        number: its position among the files of the flush.
+        copies: the paths of the local copies of its packs, by their keys. The files may
+            be missing.
+        span: the half-open time range of the scan.
+        run_streams: `HotFragment.run_streams` of each fragment that was selected.
     """
 
-    tenant: str
-    sidecars: tuple[str, ...]
-    number: int
+    copies: Mapping[str, str]
+    span: tuple[int, int]
+    run_streams: list[StreamIndex]
+
+    def is_whole(self, fragments: "Sequence[HotFragment]") -> bool:
+        """Return whether some fragments have all selected runs of their streams.
+
+        In a cluster, a plan may get only some streams, or only some of the fragments.
+        """
+        given = np.concatenate([each.run_streams for each in fragments])
+        every = np.concatenate(self.run_streams)
+        return len(given) == len(every) or len(given) == np.isin(every, given).sum()
 
 
 class HotFragment(Fragment):
@@ -28,24 +42,10 @@ class HotFragment(Fragment):
 
     @property
     @abstractmethod
-    def flushed(self) -> FlushedFile | None:
-        """None unless it is flushed, and has all rows of its runs in `scan_span`."""
+    def flush(self) -> FlushScan | None:
+        """None unless it is flushed, and has all rows of its runs in the scan."""
 
     @property
     @abstractmethod
-    def scan_span(self) -> tuple[int, int]:
-        """The half-open time range of the scan."""
-
-    @property
-    @abstractmethod
-    def whole_runs(self) -> tuple[Rows, StreamRuns]:
-        """The ascending numbers of the runs in their file, and their own bounds."""
-
-    @abstractmethod
-    def picked(self, run: Rows, first: Rows, rows: Rows, *, in_time: bool) -> Fragment:
-        """Return ascending ranges of rows, which are read in that order.
-
-        Args:
-            run, first: each range's position in `whole_runs`, and its row in the block.
-            in_time: whether to leave out the rows outside `scan_span`.
-        """
+    def run_streams(self) -> StreamIndex:
+        """The stream of each run, even of one that is outside the time range."""

@@ -3,31 +3,31 @@
 import pyarrow as pa
 
 from loki_py.chunks.pack.footer import PackFooter
-from loki_py.chunks.pack.reader import Pack
+from loki_py.chunks.pack.reader import Pack, RangeReader
 from loki_py.errors import TruncatedData
 from loki_py.index.files import PackRef
 from loki_py.storage.abc import ObjectStore
-from loki_py.storage.ranges import TAIL_BYTES
 
 
-def open_pack(store: ObjectStore, ref: PackRef, *, ahead_bytes: int = 0) -> Pack:
+def open_pack(store: ObjectStore, ref: PackRef) -> Pack:
     """Return the pack; only its footer is fetched.
-
-    Args:
-        ahead_bytes: how much more than the usual tail of the object to fetch and hold.
 
     Raises: CorruptData, ObjectNotFound, Unavailable.
     """
-    more_bytes = TAIL_BYTES + ahead_bytes if ahead_bytes else 0
-    file = store.open_input(ref.key, ref.footer_bytes + more_bytes)
+    read = reader_of_pack(store, ref)
+    tail = read(ref.object_bytes - ref.footer_bytes, ref.footer_bytes)
+    return Pack(PackFooter.decode(tail, object_bytes=ref.object_bytes), read)
+
+
+def reader_of_pack(store: ObjectStore, ref: PackRef) -> RangeReader:
+    """Open the object with one request, which also gets the bytes of its footer.
+
+    Raises: ObjectNotFound, TruncatedData, Unavailable.
+    """
+    file = store.open_input(ref.key, ref.footer_bytes)
     object_bytes = int(file.size())
     if object_bytes != ref.object_bytes:
         raise TruncatedData(
             f"object has {object_bytes} bytes; the index says {ref.object_bytes}"
         )
-
-    def read(offset: int, length: int) -> pa.Buffer:
-        return pa.py_buffer(file.read_at(length, offset))
-
-    tail = read(object_bytes - ref.footer_bytes, ref.footer_bytes)
-    return Pack(PackFooter.decode(tail, object_bytes=object_bytes), read)
+    return lambda offset, length: pa.py_buffer(file.read_at(length, offset))

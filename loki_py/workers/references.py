@@ -36,7 +36,6 @@ from loki_py.ingester.head.rows import HeadSection
 from loki_py.model.batch import EntryBatch, Rows
 from loki_py.model.labels import LabelSet
 from loki_py.model.stream_list import StreamList
-from loki_py.querier.plan.hot_flushes import HotPack
 from loki_py.wire.label_cache import LabelCache
 from loki_py.wire.messages import SelectResponse
 from loki_py.wire.payloads import decode_labels, encode_labels
@@ -133,7 +132,7 @@ class References:
             return address
         with self._sharing:
             if id(value) not in self._shared:
-                is_rows = type(value) in {EntryBatch, HeadSection, HotPack}
+                is_rows = type(value) in {EntryBatch, HeadSection}
                 if is_rows and len(self._shared) >= self._shared_max:
                     return None
                 parcel = _ReferencePacker(self, lists, inline=value).pack(value)
@@ -247,7 +246,7 @@ def _is_shared(value: object) -> bool:
         return (
             value.is_closed or sum(map(head.size_of, value.batches)) >= SHARED_BYTES_MIN
         )
-    return isinstance(value, (BuiltOnce, HotPack, SeriesTable, StreamList))
+    return isinstance(value, (BuiltOnce, SeriesTable, StreamList))
 
 
 def _reduce_block_fragment(fragment: BlockFragment) -> Reduced:

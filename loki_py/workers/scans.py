@@ -1,20 +1,21 @@
-"""Have a worker fetch and evaluate a group of scan tasks, or decide rows; both ends.
+"""Have a worker run the reading steps for a batch of scan tasks; both ends.
 
 The caller has planned the tasks (`querier.exec.division`). It keeps their duplicate
 filter, which the worker calls back.
 """
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, NamedTuple, TypeAlias, TypeVar, cast
+from typing import Any, NamedTuple, cast
 from zlib import crc32
 
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.scheduler import Job
-from loki_py.errors import LokiError, Overloaded
+from loki_py.chunks.pack.selection import PackSelection
+from loki_py.errors import DataUnreadable, LokiError, Overloaded
 from loki_py.index.files import PackRef
 from loki_py.logql.exec.log_leaf import LogPartial
 from loki_py.logql.parser import parse
@@ -26,29 +27,27 @@ from loki_py.model.results import Mask
 from loki_py.model.tombstones import StreamTombstones
 from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.division import Delegate
-from loki_py.querier.exec.evaluation import Evaluation, StartedTask
 from loki_py.querier.exec.executor import QueryExecutor
-from loki_py.querier.exec.rows import fetch_rows
+from loki_py.querier.exec.leaf_run import LeafRun
 from loki_py.querier.memory import OutOfBudget, QueryMemory, Reservation
+from loki_py.querier.plan.copy_reader import CopyReader
+from loki_py.querier.plan.explain import StepCost
+from loki_py.querier.plan.footers import Footers
 from loki_py.querier.plan.pack_fragments import PackReader, RowGroups
-from loki_py.querier.plan.planner import LeafScan, with_pushdown
-from loki_py.querier.plan.shapes import Decision, Outcome
-from loki_py.querier.plan.tasks import AccessPath, ScanTask
+from loki_py.querier.plan.planner import reading_steps_of
+from loki_py.querier.plan.shapes import Shapes
+from loki_py.querier.plan.step import Step, Tasks
+from loki_py.querier.plan.tasks import LeafScan, ScanTask
 from loki_py.querier.sources.federation import TenantLabels, with_tenants_apart
-from loki_py.querier.sources.pack_readers import CachingReader
 from loki_py.scan.digests import Digests
 from loki_py.scan.duplicates import DuplicateFilter
+from loki_py.scan.fragments import Fragment
 from loki_py.scan.line_search import LineSearch
-from loki_py.scan.spec import Columns, ReadStats, Scan
-from loki_py.workers.decisions import SentDecision, SentOutcome
+from loki_py.scan.spec import ReadStats
+from loki_py.storage.cache.abc import ScanBytes
 from loki_py.workers.link import Link
 from loki_py.workers.parcels import Parcel
 from loki_py.workers.references import BuiltOnce, References, SentLists
-
-_Outcomes: TypeAlias = list[tuple[list[object], ReadStats]]
-"""The partial results and the cost of each task."""
-
-T = TypeVar("T")
 
 _log = logger_of("workers")
 
@@ -90,24 +89,66 @@ class _SentLeaf:
             return None
 
     def sent(self, task: ScanTask) -> "_SentTask":
-        fragment, tombstones, relabel = task.fragment, None, None
+        rows: Any = task.fragment
+        tombstones: Any = None
+        relabel: Any = None
         if matched := task.tombstones:
-            streams = self._lists.of(fragment.streams)
+            streams = self._lists.of(rows.streams)
             tombstones = BuiltOnce(StreamTombstones, matched.tombstones, streams)
             tombstones = self._filters.setdefault(matched, tombstones)
         if task.relabel:
             tenant = cast("TenantLabels", task.relabel).tenant
             relabel = self._filters.setdefault(tenant, BuiltOnce(TenantLabels, tenant))
-        return _SentTask(
-            fragment.rows if isinstance(fragment, RowGroups) else fragment,
-            fragment.ref if isinstance(fragment, RowGroups) else None,
-            task.access,
-            replace(task.columns, search=None),
-            is_searched=bool(task.columns.search),
-            may_repeat=bool(task.duplicates),
+        pack = rows if isinstance(rows, RowGroups) else None
+        is_copy = pack and isinstance(pack.reader, CopyReader)
+        plain = replace(
+            task,
+            fragment=rows.rows if pack else rows,
+            columns=replace(task.columns, search=None),
+            duplicates=None,
             tombstones=tombstones,
             relabel=relabel,
         )
+        return _SentTask(
+            plain,
+            pack.ref if pack else None,
+            rows.reader.paths[rows.origin] if is_copy else "",
+            is_searched=bool(task.columns.search),
+            may_repeat=bool(task.duplicates),
+        )
+
+
+class _SentTask(NamedTuple):
+    """A `ScanTask`, without what the worker gets from the query and from the pack.
+
+    Attributes:
+        task: for a pack, its fragment is a `PackSelection` without the footer.
+        copy: the path of the pack in the hot tier, if it is read there.
+    """
+
+    task: ScanTask
+    pack: PackRef | None
+    copy: str
+    is_searched: bool
+    may_repeat: bool
+
+
+class _Results(NamedTuple):
+    """The partial results of each task of a batch, and their cost."""
+
+    partials: Sequence[Sequence[object]]
+    stats: ReadStats
+    costs: Mapping[str, StepCost]
+
+
+class _Leaf(NamedTuple):
+    """What a worker keeps of a leaf between its batches."""
+
+    leaf: LeafScan
+    search: LineSearch | None
+    footers: Footers
+    steps: Sequence[Step[Any]]
+    scan_bytes: ScanBytes
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -117,86 +158,38 @@ class _Worker:
     leaf: _SentLeaf
     link: Link
 
-    def evaluate(self, group: Sequence[StartedTask]) -> "Future[bool]":
-        parcel = self.leaf.pack([self.leaf.sent(each.task) for each in group])
-        return self.link.submit(self._evaluate(group, parcel))
+    def read(
+        self, tasks: Tasks, stats: ReadStats, costs: dict[str, StepCost]
+    ) -> "Future[Tasks | None]":
+        parcel = self.leaf.pack([self.leaf.sent(t) for t in tasks if not t.is_done])
+        return self.link.submit(self._read(tasks, parcel, stats, costs))
 
-    def decide(self, decision: Decision, stats: ReadStats) -> "Future[Outcome | None]":
-        parcel = self.leaf.pack(SentDecision.of(decision))
-        return self.link.submit(self._decide(decision, parcel, stats))
-
-    async def _evaluate(
-        self, group: Sequence[StartedTask], parcel: Parcel | None
-    ) -> bool:
+    async def _read(
+        self,
+        tasks: Tasks,
+        parcel: Parcel | None,
+        stats: ReadStats,
+        costs: dict[str, StepCost],
+    ) -> Tasks | None:
         if parcel is None:
-            return False
-        link = self.link
+            return None
+        link, sent = self.link, [task for task in tasks if not task.is_done]
         try:
-            with link.lending(_LentFilters([each.task for each in group])) as filters:
-                found = await link.proxy(ScanCalls).evaluate(
-                    self.leaf.tenant, parcel, filters
-                )
+            with link.lending(_LentFilters(sent)) as filters:
+                calls = link.proxy(ScanCalls)
+                found = await calls.read(self.leaf.tenant, parcel, filters)
         except (LokiError, OSError) as error:
             _log.debug("a worker has not evaluated its tasks", reason=str(error))
-            return False
-        for started, (partials, stats) in zip(group, found, strict=True):
-            streams, relabel = started.task.fragment.streams, started.task.relabel
-            streams = relabel(streams) if relabel else streams
-            started.partials = _with_streams(partials, streams)
-            started.stats.add(stats)
-        group[0].stats.shards += 1
-        return True
-
-    async def _decide(
-        self, decision: Decision, parcel: Parcel | None, stats: ReadStats
-    ) -> Outcome | None:
-        if parcel is None:
             return None
-        try:
-            sent = await self.link.proxy(ScanCalls).decide(self.leaf.tenant, parcel)
-        except (LokiError, OSError) as error:
-            _log.debug("a worker has not decided its rows", reason=str(error))
-            return None
-        stats.add(sent.stats)
+        done = {}
+        for task, partials in zip(sent, found.partials, strict=True):
+            streams = task.fragment.streams
+            streams = task.relabel(streams) if task.relabel else streams
+            done[task] = task.done(task.access, *_with_streams(partials, streams))
+        stats.add(found.stats)
         stats.shards += 1
-        return sent.restored(decision)
-
-
-class _SentTask(NamedTuple):
-    """A `ScanTask`, without what the worker gets from the query and from the pack.
-
-    Attributes:
-        rows: a local fragment, or a `PackSelection` of `pack` without its footer.
-    """
-
-    rows: Any
-    pack: PackRef | None
-    access: AccessPath
-    columns: Columns
-    is_searched: bool
-    may_repeat: bool
-    tombstones: Any
-    relabel: Any
-
-    def restored(
-        self,
-        scan: Scan,
-        search: LineSearch | None,
-        reader: PackReader,
-        duplicates: DuplicateFilter,
-    ) -> ScanTask:
-        task = ScanTask(
-            self.rows,
-            self.access,
-            replace(self.columns, search=search if self.is_searched else None),
-            duplicates if self.may_repeat else None,
-            self.tombstones,
-            self.relabel,
-        )
-        if self.pack is None:
-            return task
-        rows = replace(self.rows, footer=reader.footer(self.pack, ReadStats()))
-        return with_pushdown(task, RowGroups(reader, self.pack, rows), scan)
+        costs.update(found.costs)
+        return [done.get(task, task) for task in tasks]
 
 
 @dataclass(frozen=True, slots=True)
@@ -205,22 +198,16 @@ class ScanCalls:
 
     link: Link
     references: References
-    reader: CachingReader
+    reader: PackReader
     executor: QueryExecutor
     memory: QueryMemory
 
-    async def evaluate(self, tenant: str, parcel: Parcel, filters: int) -> _Outcomes:
-        return await self._serve(tenant, partial(self._evaluate, parcel, filters))
-
-    async def decide(self, tenant: str, parcel: Parcel) -> SentOutcome:
-        return await self._serve(tenant, partial(self._decide, parcel))
-
-    async def _serve(self, tenant: str, work: Callable[[QueryContext], T]) -> T:
+    async def read(self, tenant: str, parcel: Parcel, filters: int) -> _Results:
         """Raises: Overloaded without waiting for memory, which the caller may hold."""
 
-        async def attempt(memory: Reservation) -> T:
+        async def attempt(memory: Reservation) -> _Results:
             with Job(tenant), QueryContext(tenant, memory=memory) as context:
-                run = partial(work, context)
+                run = partial(self._read, parcel, filters, context)
                 try:
                     return await self.executor.coordinate_served(tenant, run)
                 except OutOfBudget:
@@ -228,55 +215,44 @@ class ScanCalls:
 
         return await self.memory.run(tenant, attempt)
 
-    def _evaluate(
-        self, parcel: Parcel, filters: int, context: QueryContext
-    ) -> _Outcomes:
-        (leaf, search), sent = self.references.unpack(parcel)
-        threads = self.executor.threads_of(context.tenant)
+    def _read(self, parcel: Parcel, filters: int, context: QueryContext) -> _Results:
+        own: _Leaf
+        sent: Sequence[_SentTask]
+        own, sent = self.references.unpack(parcel)
+        threads = self.executor.threads_of(context.tenant)._replace(delegates=None)
+        run = LeafRun(own.leaf, context, threads)
+        run.scan_bytes = own.scan_bytes
         proxy = self.link.proxy(_LentFilters, filters)
+        tasks = []
+        for number, rows in enumerate(self._fragments_of(sent, own.footers)):
+            task, _, _, is_searched, may_repeat = sent[number]
+            columns = replace(task.columns, search=own.search if is_searched else None)
+            task = replace(task, fragment=rows, columns=columns, source=number)
+            duplicates = _CallersFilter(self.link, proxy, number)
+            tasks.append(replace(task, duplicates=duplicates) if may_repeat else task)
+        partials: list[list[object]] = [[] for _ in sent]
+        for task in run.read(own.steps, tasks):
+            partials[task.source] += _with_streams(task.partials or (), ())
+        return _Results(partials, run.stats, run.costs.by_name)
 
-        def fetched(number: int) -> StartedTask:
-            task = sent[number].restored(
-                leaf.scan, search, self.reader, _CallersFilter(self.link, proxy, number)
-            )
-            return _started(leaf.scan, task)
-
-        waits = any(each.pack for each in sent) and self.reader.waits
-        group = [*(threads.fetchers.map if waits else map)(fetched, range(len(sent)))]
-        self._run_group(leaf, context, group)
-        return [(_with_streams(each.partials, ()), each.stats) for each in group]
-
-    def _decide(self, parcel: Parcel, context: QueryContext) -> SentOutcome:
-        (leaf, _), sent = self.references.unpack(parcel)
-        threads = self.executor.threads_of(context.tenant)
-        stats = ReadStats()
-        decision: Decision = sent.restored(leaf.scan, self.reader)
-        waits = decision.parts[0].groups.waits
-        pool = threads.fetchers if waits else threads.runners
-        outcome = context.result_of(pool.submit(decision.run, stats))
-        tasks = [
-            ScanTask(rows, AccessPath.SHAPES, decision.step.columns)
-            for rows in outcome.found.values()
-        ]
-        group = [*(pool.map if waits else map)(partial(_started, leaf.scan), tasks)]
-        if group:
-            self._run_group(leaf, context, group)
-        for part, started in zip(outcome.found, group, strict=True):
-            outcome.partials[part] = started.partials
-            stats.add(started.stats)
-        return SentOutcome.of(decision, outcome, stats)
-
-    def _run_group(
-        self, leaf: LeafScan, context: QueryContext, group: Sequence[StartedTask]
-    ) -> None:
-        threads = self.executor.threads_of(context.tenant)
-        evaluation = Evaluation(leaf, context, threads.admit_starved)
-        self._compute(context, partial(evaluation.run, group))
-
-    def _compute(self, context: QueryContext, work: Callable[[], None]) -> None:
-        threads = self.executor.threads_of(context.tenant)
-        if not threads.run_if_free(work):
-            context.result_of(threads.runners.submit(work))
+    def _fragments_of(
+        self, sent: Sequence[_SentTask], footers: Footers
+    ) -> Iterator[Fragment]:
+        """Raises: DataUnreadable, Unavailable."""
+        copies = CopyReader(self.reader.caches)
+        refs = [*{each.pack: None for each in sent if each.pack and not each.copy}]
+        found = footers.footers_of(self.reader, refs, ReadStats())
+        footer_of = dict(zip(refs, found, strict=True))
+        for task, ref, path, _, _ in sent:
+            if ref is None:
+                yield task.fragment
+                continue
+            copies.paths[ref.key] = path
+            footer = copies.opened(ref.key).footer if path else footer_of[ref]
+            if footer is None:
+                raise DataUnreadable(f"pack {ref.key} cannot be opened")
+            rows = replace(cast("PackSelection", task.fragment), footer=footer)
+            yield RowGroups(copies if path else self.reader, ref, rows)
 
 
 @dataclass(frozen=True, slots=True)
@@ -332,18 +308,12 @@ class _CallersFilter(DuplicateFilter):
         return is_own
 
 
-def _leaf_of(tenant: str, spec: LeafSpec) -> tuple[LeafScan, LineSearch | None]:
+def _leaf_of(tenant: str, spec: LeafSpec) -> _Leaf:
     plan = spec.query.plan(with_tenants_apart(tenant, parse(spec.query.text)))
-    leaf = plan.leaves[spec.leaf]
-    search = with_search(leaf.scan).search
-    return LeafScan(leaf.scan, leaf.evaluator, plan.early_stop), search
-
-
-def _started(scan: Scan, task: ScanTask) -> StartedTask:
-    started = StartedTask(task, 0)
-    if task.fragment.waits:
-        started.fetched = fetch_rows(task, scan.columns, started.stats)
-    return started
+    planned = plan.leaves[spec.leaf]
+    leaf = LeafScan(planned.scan, planned.evaluator, plan.early_stop)
+    steps = reading_steps_of(leaf, Shapes(leaf))
+    return _Leaf(leaf, with_search(leaf.scan).search, Footers(), steps, ScanBytes())
 
 
 def _with_streams(

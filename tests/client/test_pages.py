@@ -12,6 +12,8 @@ from loki_py.querier.limits import QueryLimitExceeded, check_entries
 class FakeStore:
     """Serves the entries of two streams as a server would."""
 
+    caches = None
+
     def __init__(self, timestamps):
         self.entries = [
             (timestamp, number % 2, f"line {number}")

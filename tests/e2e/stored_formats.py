@@ -7,8 +7,8 @@ PROGRAM is the `loki-py` of a release. Unlike the archive of `stored.py`, this o
 packs large enough for Bloom filters, rollups and promoted columns, both flushed and
 merged; replaced objects; delete requests in every state; rules, alerts, deliveries and
 samples; a view; the objects of the compactor, the feeder and the lake; a day in
-windows, with a pack that a later merge kept; a horizon; a sidecar; and a WAL record of
-two tenants. The folder `backup` is the release's own backup of it.
+windows, with a pack that a later merge kept; a horizon; a pack's copy; and a WAL
+record of two tenants. The folder `backup` is the release's own backup of it.
 `e2e_cluster/stored_cluster.py` writes what only a cluster stores.
 """
 
@@ -57,9 +57,9 @@ VIEW = {"name": "Errors ☃", "state": {"query": '{app="web"}', "from": "now-6h"
 
 SMALL_LIMITS = """
 from loki_py.compaction import windows
-from loki_py.ingester.blocks import sidecars
+from loki_py.ingester.blocks import pack_copies
 windows.JOB_BYTES, windows.PACK_BYTES_MIN = 200_000, 20_000
-sidecars.LINE_BYTES_MIN = 0
+pack_copies.LINE_BYTES_MIN = 0
 """
 """Makes the server treat the archive's small day and flushes like large ones."""
 
@@ -318,7 +318,7 @@ def write(name, program, directory):
         write_expired(server, clock)
         write_flushed(server, clock)
         write_unflushed(server, clock)
-        assert list(server.data.glob("flush/*.sidecar"))
+        assert list(server.data.glob("flush/*.pack"))
         recorded = {
             "responses": responses_of(server),
             "deletes": {tenant: delete_requests(server, tenant) for tenant in TENANTS},

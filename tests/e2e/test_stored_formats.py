@@ -4,7 +4,6 @@ import json
 import shutil
 import subprocess
 from functools import partial
-from pathlib import Path
 
 import cramjam
 import pyarrow.parquet as pq
@@ -36,7 +35,6 @@ from stored_formats import (
 )
 
 from launcher.member import PROGRAM
-from loki_py.chunks.pack.sidecar import open_sidecar
 from loki_py.deletion.horizons import horizons_of
 from loki_py.storage.filesystem import FilesystemStore
 
@@ -73,14 +71,11 @@ def test_archived_packs_have_promoted_fields_rollups_and_bloom_filters(stored):
 
 
 @pytest.mark.parametrize("release", ["7a67cee7"])
-def test_archived_shapes_sidecar_and_horizon_are_read(stored):
+def test_archived_shapes_and_horizon_are_read(stored):
     packs = stored.glob("data/chunks/shop/packs/*/*")
-    [data] = map(Path.read_bytes, stored.glob("data/flush/*.sidecar"))
-    sidecar = open_sidecar(lambda start, size: data[start : start + size], len(data))
     [horizon] = horizons_of(FilesystemStore(stored / "data/chunks"), "aged").values()
 
     assert any(opened(pack.read_bytes()).footer.shapes for pack in packs)
-    assert sidecar.footer.tenant == "shop"
     assert horizon.retention.period_ns == 48 * HOUR_NS
 
 

@@ -1,13 +1,15 @@
 """Plan and run one leaf over given fragments, as the querier does."""
 
 from concurrent.futures import Executor, Future
+from dataclasses import replace
 
 from loki_py.model.tombstones import NO_TOMBSTONES
 from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.leaf_run import LeafRun, Threads
+from loki_py.querier.plan.footers import Footers
 from loki_py.querier.plan.pack_fragments import PackFragment
-from loki_py.querier.plan.planner import LeafScan, Planner
-from loki_py.querier.plan.tasks import TenantFragments
+from loki_py.querier.plan.planner import plan_of
+from loki_py.querier.plan.tasks import LeafScan, TenantFragments
 from loki_py.scan.evaluators import Shortcuts
 from loki_py.scan.spec import ReadStats, Scan
 
@@ -28,7 +30,7 @@ class Inline(Executor):
 
 def inline_threads(for_waiting):
     """Return threads whose runners are the calling thread."""
-    return Threads(for_waiting, for_waiting, Inline(), 2, lambda _: False)
+    return Threads(for_waiting, Inline(), 2, lambda _: False)
 
 
 class Batches:
@@ -63,6 +65,7 @@ def run_leaf(
     threads=None,
     context=None,
     stops_early=False,
+    caches=None,
     **how,
 ):
     """Run a leaf to completion and return its `LeafRun`. Blocking.
@@ -74,8 +77,8 @@ def run_leaf(
     leaf = LeafScan(scan, evaluator, evaluator if stops_early else None, **how)
     context = context or QueryContext("t", explain=True)
     run = LeafRun(leaf, context, threads or inline_threads(Inline()))
-    planner = Planner(leaf, TenantFragments(recent, packs, tombstones), run.stats)
-    run.scan([planner], planner.unopened(planner.packs))
+    found = TenantFragments(recent, packs, tombstones, caches=caches)
+    run.scan([plan_of(leaf, found, run.stats)])
     return run
 
 
@@ -84,3 +87,9 @@ def batches_of(fragments, scan=ALL, stats=None, **how):
     batches = Batches()
     (stats or ReadStats()).add(run_leaf(fragments, scan, batches, **how).stats)
     return batches.added
+
+
+def opened(pack):
+    """Return the row groups of a `PackFragment`. Blocking."""
+    footer = Footers().footer_of(pack.reader, pack.ref)
+    return pack.with_rows(replace(pack, footer=footer).chunks().selection)

@@ -19,10 +19,9 @@ from loki_py.logql.plan import LogPlan, plan_of
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.tombstones import Tombstone, Tombstones
 from loki_py.querier.exec.executor import QueryExecutor
-from loki_py.querier.plan import planner as planner_module
+from loki_py.querier.plan import planner, sizes
 from loki_py.querier.plan.pack_fragments import PackFragment
-from loki_py.querier.plan.planner import LeafScan, Planner
-from loki_py.querier.plan.tasks import TenantFragments
+from loki_py.querier.plan.tasks import LeafScan, TenantFragments
 from loki_py.querier.sources.packs import StoreReader
 from loki_py.scan.spec import ReadStats, Scan
 
@@ -130,9 +129,9 @@ async def test_only_packs_without_overlap_or_tombstone_may_go_to_other_queriers(
     tombstones = Tombstones((Tombstone(one, ROWS[2_500][1], ROWS[2_600][1]),))
 
     found = TenantFragments(packs=packs, tombstones=tombstones)
-    planner = Planner(LeafScan(DAY, Batches()), found, ReadStats())
+    plan = planner.plan_of(LeafScan(DAY, Batches()), found, ReadStats())
 
-    assert list(filter(planner.is_independent, packs)) == [packs[2]]
+    assert [task.fragment for task in plan.packs if plan.can_share(task)] == [packs[2]]
 
 
 async def test_damaged_replica_pack_fails_only_the_queries_that_read_it():
@@ -154,7 +153,7 @@ async def test_limit_is_exact_over_differing_replicas_on_real_threads(
     The query stops at its limit, so the results of some tasks are never used.
     """
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 40)
-    monkeypatch.setattr(planner_module, "TASK_LINE_BYTES", 2_000)
+    monkeypatch.setattr(sizes, "TASK_LINE_BYTES", 2_000)
     rng = random.Random(seed)
     rows = [
         (labels, START + n * S, *rest)

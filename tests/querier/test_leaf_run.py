@@ -17,17 +17,16 @@ from loki_py.errors import ClientGone, DataUnreadable, LimitExceeded
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.querier.context import QueryContext
-from loki_py.querier.exec.evaluation import BATCH_ROWS_FIRST_BY_LINE
+from loki_py.querier.exec.evaluation import SLICE_ROWS_FIRST_BY_LINE
 from loki_py.querier.exec.executor import CALLS_MIN, QueryExecutor
 from loki_py.querier.exec.leaf_run import (
-    GROUP_BYTES_MAX,
-    GROUP_ROWS_MAX,
     INLINE_ROWS_MAX,
     PEER_ROW_BYTES,
 )
 from loki_py.querier.limits import QueryLimitExceeded
 from loki_py.querier.memory import QueryMemory, Reservation
 from loki_py.querier.plan.coalesce import LOCAL_ROWS
+from loki_py.querier.plan.sizes import BATCH_ROWS, TASK_LINE_BYTES
 from loki_py.scan.evaluators import Shortcuts
 from loki_py.scan.spec import TIMES_ONLY, ReadStats, Scan
 
@@ -132,10 +131,8 @@ def test_small_local_fragments_are_evaluated_together(run):
     assert sorted(evaluator.added) == list(range(2 * LOCAL_ROWS))
 
 
-@pytest.mark.parametrize(("line_bytes", "batches"), [(1, 3), (GROUP_BYTES_MAX // 2, 5)])
+@pytest.mark.parametrize(("line_bytes", "batches"), [(1, 2), (TASK_LINE_BYTES // 2, 4)])
 def test_small_tasks_share_a_batch_but_have_separate_results(run, line_bytes, batches):
-    """The first batch is half as large as the others."""
-
     class Sized(Recorded):
         line_bytes_max = line_bytes
         is_local = False
@@ -152,7 +149,7 @@ def test_small_tasks_share_a_batch_but_have_separate_results(run, line_bytes, ba
             self.mapped += 1
             return np.split(batch.timestamp_ns, ends[:-1])
 
-    evaluator, rows = Joining(), GROUP_ROWS_MAX // 4
+    evaluator, rows = Joining(), BATCH_ROWS // 4
     evaluator.by_line = False
     scan = replace(LINES, newest_first=False)
 
@@ -211,7 +208,7 @@ class InFlight:
         )
 
         class Remote(OfPeer):
-            def fetch(self, columns, stats):
+            def read(self, columns, stats):
                 with lock:
                     counts.started += 1
                     ahead = counts.started - counts.evaluator.mapped
@@ -219,7 +216,7 @@ class InFlight:
                     is_early = counts.started <= counts.together
                 if is_early:
                     barrier.wait()
-                return super().fetch(columns, stats)
+                return super().read(columns, stats)
 
         return [at(n * 10, kind=Remote) for n in range(count)]
 
@@ -302,7 +299,7 @@ async def test_a_cancelled_query_returns_at_once_and_starts_no_further_batch(
             return super().map(batch)
 
     evaluator = Blocking()
-    fragments = [at(n * 10**5, 10 * BATCH_ROWS_FIRST_BY_LINE) for n in range(9)]
+    fragments = [at(n * 10**5, 10 * SLICE_ROWS_FIRST_BY_LINE) for n in range(9)]
     with QueryContext("t") as context:
         running = asyncio.ensure_future(
             executor.coordinate("t", lambda: run(fragments, evaluator, context=context))
@@ -321,9 +318,9 @@ async def test_a_query_that_waits_for_the_store_does_not_delay_another(executor,
     release = threading.Event()
 
     class Stuck(OfPeer):
-        def fetch(self, columns, stats):
+        def read(self, columns, stats):
             release.wait(60)
-            return super().fetch(columns, stats)
+            return super().read(columns, stats)
 
     stuck = [at(n * 10, kind=Stuck) for n in range(8)]
     long = asyncio.ensure_future(executor.coordinate("t", lambda: run(stuck, Newest())))
@@ -342,7 +339,7 @@ def test_large_fragment_is_evaluated_in_batches_that_preserve_row_order(
     run, scan, stops_early
 ):
     """A backward scan that can stop early starts with the last batch; others do not."""
-    evaluator, rows = Batches(), 4 * BATCH_ROWS_FIRST_BY_LINE + 1
+    evaluator, rows = Batches(), 4 * SLICE_ROWS_FIRST_BY_LINE + 1
     evaluator.by_line = True
 
     evaluator.limit = 10**9

@@ -15,7 +15,9 @@ from loki_py.logql.query_spec import LeafSpec, QuerySpec
 from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.served import ShardCalls
 from loki_py.querier.exec.shards import QueryShards
+from loki_py.querier.plan.planner import Plan
 from loki_py.querier.plan.shards import SHARD_LOAD_MAX, shards_of
+from loki_py.querier.plan.tasks import ScanTask
 from loki_py.scan.spec import ReadStats
 from loki_py.wire.messages import (
     MapResponse,
@@ -93,21 +95,21 @@ async def test_shard_of_a_querier_without_memory_is_scanned_here():
         refused.extend(request.packs)
         raise LimitExceeded("no memory")
 
-    Pack = namedtuple("Pack", "origin line_bytes")  # noqa: PYI024
-    packs, refused, scanned = [Pack(p.origin, 100) for p in PACKS], [], []
+    Pack = namedtuple("Pack", "origin line_bytes live")  # noqa: PYI024
+    refused, scanned = [], []
     peer = SimpleNamespace(instance_id="b", fetch=fetch)
     spec = LeafSpec(QuerySpec('rate({a="b"}[1s])', 0, 1, 1, 1, forward=True), 0)
     run = SimpleNamespace(
         context=QueryContext("t", Limits.from_mapping({"tsdb_max_bytes_per_shard": 1})),
-        leaf=SimpleNamespace(spec=spec, sorted_packs=list),
-        scan=lambda _, some: scanned.extend(some),
+        leaf=SimpleNamespace(spec=spec),
+        scan=lambda plans: scanned.extend(task.fragment for task in plans[0].packs),
     )
-    planner = SimpleNamespace(
-        packs=packs, restrictions=(), is_independent=bool, unopened=list
-    )
+    packs = [Pack(p.origin, 100, None) for p in PACKS]
+    filters = SimpleNamespace(added_to=lambda task: task)
+    plan = Plan((), (), [*map(ScanTask, packs)], (), (), filters, ())
 
     scan = QueryShards("a", lambda: [peer], ManualClock(0)).scanner()
-    await asyncio.to_thread(scan, run, planner)
+    await asyncio.to_thread(scan, run, plan)
 
     assert refused
     assert sorted(scanned) == sorted(packs)

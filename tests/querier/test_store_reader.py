@@ -8,8 +8,8 @@ import pyarrow as pa
 import pytest
 from fakes.buckets import Bucket
 from fakes.rigs.stored_entries import ANY, NOW, STREAMS, S, entries, lines_of, scan
-from fakes.scans import Batches, batches_of, inline_threads, run_leaf
-from fakes.searches import prefilter_with, search_for
+from fakes.scans import Batches, batches_of, inline_threads, opened, run_leaf
+from fakes.searches import prefilter_with
 
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.chunks.pack import order as pack_order
@@ -22,9 +22,8 @@ from loki_py.model.matchers import Matcher, MatchType
 from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.memory import QueryMemory, Reservation
-from loki_py.querier.plan import planner
+from loki_py.querier.plan import pack_caches, pack_fragments, sizes
 from loki_py.querier.sources import index as store_index
-from loki_py.querier.sources import pack_readers
 from loki_py.querier.sources import packs as reader_module
 from loki_py.querier.sources.packs import StoreReader
 from loki_py.scan.spec import Columns, ReadStats, Skipped
@@ -286,7 +285,7 @@ async def test_error_names_the_damaged_pack_and_other_packs_stay_readable(
     first, second = bucket.keys("packs")
     found = await reader.select("t", scan())
     (damaged,) = [fragment for fragment in found.fragments if fragment.origin == first]
-    ranges = row_read(damaged.row_groups(ReadStats()).rows, Columns()).ranges
+    ranges = row_read(opened(damaged).rows, Columns()).ranges
     bucket.damage(first, ranges[-1][0] + 40)
     reader.caches.packs.clear()
     found = await reader.select("t", scan())
@@ -310,17 +309,10 @@ async def test_counts_over_many_packs_make_concurrent_requests(bucket, reader, s
     packs = (await reader.select("t", leaf.scan)).fragments
     barrier = threading.Barrier(len(packs), timeout=20)
 
-    def waiting(pack):
-        def read(offset, length):
-            barrier.wait()
-            return pack.read(offset, length)
-
-        return replace(pack, source=read)
-
     for each in packs:
-        reader.caches.packs.put(
-            each.origin, waiting(reader._opened(each.ref, ReadStats()))
-        )
+        opened(each)
+    read = reader.read
+    reader.read = lambda *args: (barrier.wait(), read(*args))[1]
     executor = QueryExecutor(threads_count=2, concurrent_max=1, outstanding_max=1)
 
     run = run_leaf(packs, leaf.scan, leaf.evaluator, threads=executor.threads_of("t"))
@@ -356,7 +348,7 @@ async def test_error_names_the_damaged_pack_of_several_decoded_together(bucket, 
     leaf = counting_leaf('sum(count_over_time({app=~".+"} |~ "l.ne" [1h]))')
     packs = (await reader.select("t", leaf.scan)).fragments
     assert run_leaf(packs, leaf.scan, leaf.evaluator).stats.block_rows == 24
-    ranges = row_read(packs[1].row_groups(ReadStats()).rows, leaf.scan.columns).ranges
+    ranges = row_read(opened(packs[1]).rows, leaf.scan.columns).ranges
     bucket.damage(packs[1].origin, ranges[-1][0] + 40)
     reader.caches.packs.clear()
 
@@ -451,10 +443,10 @@ async def test_search_returns_only_lines_with_the_literal(bucket, reader, text, 
     """The search removes a Bloom filter's false positives, before building rows."""
     batch = entries(4000, streams=STREAMS[:1])
     bucket.flush(batch)
-    search = search_for(text)
+    wanted = scan(prefilter=prefilter_with((text,)))
 
     [fragment] = (await reader.select("t", scan())).fragments
-    found = lines_of([fragment], Columns(search=search))
+    found = scanned([fragment], wanted)
 
     assert len(found) == rows
     assert {line for line in batch.line.to_pylist() if text in line} <= set(found)
@@ -476,7 +468,7 @@ async def test_entries_in_two_packs_are_returned_once(bucket, reader):
 async def test_footers_are_cached_up_to_a_size(
     bucket, clock, monkeypatch, bytes_max, fetched
 ):
-    monkeypatch.setattr(pack_readers, "FOOTERS_BYTES_MAX", bytes_max)
+    monkeypatch.setattr(pack_caches, "FOOTERS_BYTES_MAX", bytes_max)
     bucket.flush(entries(1))
     bucket.flush(entries(1, start=5))
     found, stats = (
@@ -493,7 +485,7 @@ async def test_task_fetches_several_row_groups_in_one_request(
     bucket, reader, monkeypatch
 ):
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 100)
-    monkeypatch.setattr(planner, "TASK_LINE_BYTES", 20_000)
+    monkeypatch.setattr(sizes, "TASK_LINE_BYTES", 20_000)
     bucket.flush(batch := entries(1_000))
     found, batches = await reader.select("t", scan()), Batches()
 
@@ -525,11 +517,11 @@ async def test_footers_of_many_packs_are_fetched_concurrently(
     """Otherwise a search for an id over a month on S3 would wait for each pack."""
     for start in range(0, 60, 5):
         bucket.flush(entries(5, start=start))
-    barrier, opened = threading.Barrier(12, timeout=60), bucket.store.open_input
+    barrier, original = threading.Barrier(12, timeout=60), bucket.store.open_input
 
     def open_input(key, _tail_bytes):
         barrier.wait()
-        return opened(key)
+        return original(key)
 
     monkeypatch.setattr(bucket.store, "open_input", open_input)
     wanted = scan(prefilter=prefilter_with(("nobody wrote this, here or elsewhere",)))
@@ -596,7 +588,7 @@ async def test_gap_is_fetched_only_if_it_costs_less_than_a_request(
     bucket, reader, monkeypatch, request_bytes, ranges
 ):
     """The gaps are pruned row groups in one query, and unused columns in the other."""
-    monkeypatch.setattr(StoreReader, "request_bytes", request_bytes)
+    monkeypatch.setattr(pack_fragments, "REQUEST_BYTES", request_bytes)
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 500)
     batch, rng = entries(1_000), np.random.default_rng(1)
     lines = pa.array([rng.bytes(100).hex() for _ in range(4_000)], pa.large_string())
@@ -618,7 +610,7 @@ async def test_a_search_without_hits_soon_stops_splitting_its_tasks(
 ):
     """Smaller tasks cost more requests; that pays off only if a query stops early."""
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 50)
-    monkeypatch.setattr(planner, "TASK_LINE_BYTES", 8_000)
+    monkeypatch.setattr(sizes, "TASK_LINE_BYTES", 8_000)
     bucket.flush(entries(2_000))
     query = parse('{app=~".+"} |~ "[xyz]{3}"')
     [leaf] = plan_of(query, start_ns=NOW, end_ns=NOW + 2_000 * S).leaves
@@ -639,7 +631,7 @@ async def test_columns_of_a_metadata_filter_are_fetched_once(
         'sum by (trace) (count_over_time({app=~".+"} | trace=~"t.*999" [1h]))'
     )
     [pack] = (await reader.select("t", leaf.scan)).fragments
-    pack.row_groups(ReadStats())
+    opened(pack)
 
     run = run_leaf([pack], leaf.scan, leaf.evaluator)
 
@@ -660,7 +652,7 @@ async def test_metadata_filter_causes_a_second_read_only_if_lines_are_needed(
     stages = '| trace=~"t.*999"' + (" | logfmt | unwrap n" if reads_again else "")
     leaf = counting_leaf(f'sum({function}({{app="app1"}} {stages} [1h]))')
     [pack] = (await reader.select("t", leaf.scan)).fragments
-    pack.row_groups(ReadStats())
+    opened(pack)
 
     run = run_leaf([pack], leaf.scan, leaf.evaluator)
 
@@ -673,7 +665,7 @@ async def test_small_scan_is_split_into_two_tasks(bucket, reader, monkeypatch):
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 100)
     bucket.flush(entries(1_000))
     found = await reader.select("t", scan())
-    monkeypatch.setattr(planner, "TASK_LINE_BYTES", 3 * found.line_bytes // 2)
+    monkeypatch.setattr(sizes, "TASK_LINE_BYTES", 3 * found.line_bytes // 2)
 
     assert run_leaf(found.fragments, scan(), Batches()).tasks_count == 2
 
@@ -697,11 +689,12 @@ async def test_scan_keeps_dozens_of_store_requests_in_flight(
     bucket, reader, monkeypatch
 ):
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 10)
-    monkeypatch.setattr(planner, "TASK_LINE_BYTES", 1)
+    monkeypatch.setattr(sizes, "TASK_LINE_BYTES", 1)
     bucket.flush(entries(60))
-    barrier, fetch = threading.Barrier(24, timeout=60), reader.fetch
-    monkeypatch.setattr(reader, "fetch", lambda *a: (barrier.wait(), fetch(*a))[1])
     found, batches = await reader.select("t", scan()), Batches()
+    opened(found.fragments[0])
+    barrier, read = threading.Barrier(24, timeout=60), reader.read
+    monkeypatch.setattr(reader, "read", lambda *a: (barrier.wait(), read(*a))[1])
     executor = QueryExecutor(threads_count=2, concurrent_max=1, outstanding_max=1)
 
     run_leaf(found.fragments, scan(), batches, threads=executor.threads_of("t"))
@@ -715,13 +708,13 @@ async def test_entries_of_one_timestamp_keep_their_order_across_tasks(
     bucket, reader, monkeypatch, forward
 ):
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 10)
-    monkeypatch.setattr(planner, "TASK_LINE_BYTES", 2)
+    monkeypatch.setattr(sizes, "TASK_LINE_BYTES", 2)
     batch = entries(50, streams=STREAMS[:1])
     bucket.flush(replace(batch, timestamp_ns=np.full(50, NOW)))
     span = {"start_ns": NOW, "end_ns": NOW + S}
     plan = plan_of(parse('{app=~".+"} | drop trace'), **span, limit=15, forward=forward)
     [leaf], [pack] = plan.leaves, (await reader.select("t", scan())).fragments
-    stored = pack.read(Columns(), ReadStats()).line.to_pylist()
+    stored = opened(pack).read(Columns(), ReadStats()).line.to_pylist()
 
     run_leaf([pack], leaf.scan, leaf.evaluator, stops_early=True)
 
@@ -736,7 +729,7 @@ async def test_entries_of_one_timestamp_keep_their_order_across_tasks(
 async def test_query_with_a_limit_reads_more_row_groups_if_fewer_lines_match(
     bucket, reader, monkeypatch, forward, stage, share_max
 ):
-    monkeypatch.setattr(StoreReader, "request_bytes", 0)  # the pack is tiny
+    monkeypatch.setattr(pack_fragments, "REQUEST_BYTES", 0)  # the pack is tiny
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 50)
     bucket.flush(entries(2_000))
     span = {"start_ns": NOW + 100 * S, "end_ns": NOW + 1_900 * S}
@@ -745,7 +738,7 @@ async def test_query_with_a_limit_reads_more_row_groups_if_fewer_lines_match(
         plan = plan_of(query, **span, limit=30, forward=forward)
         [leaf] = plan.leaves
         packs = (await reader.select("t", leaf.scan)).fragments
-        packs[0].row_groups(ReadStats())
+        opened(packs[0])
         runs.append(run_leaf(packs, leaf.scan, leaf.evaluator, stops_early=stops_early))
         results.append(plan.finish().data.line.to_pylist())
     early, whole = (run.stats for run in runs)

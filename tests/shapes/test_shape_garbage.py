@@ -5,7 +5,7 @@ import gc
 import pytest
 from fakes.rigs.shaped_stores import Stores
 
-from loki_py.querier.plan import portions
+from loki_py.querier.plan import shapes
 
 STAGES = ("", '|= "status=404"', '|~ "(?i)absent"', '| logfmt | status="404"')
 
@@ -21,7 +21,7 @@ def garbage():
 
 
 async def test_queries_leave_none_of_our_objects_in_a_cycle(garbage, monkeypatch):
-    monkeypatch.setattr(portions, "SIFTED_BYTES_MIN", 0)
+    monkeypatch.setattr(shapes, "FILTERED_BYTES_MIN", 0)
     with Stores() as stores:
         stores.flush_lines([f"status={400 + n % 5} n={n}" for n in range(1_000)])
         for stages in STAGES:

@@ -19,7 +19,7 @@ from loki_py.logql.exec import range_leaf
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import plan_of
 from loki_py.logql.shapes import rule
-from loki_py.querier.plan import portions, shapes
+from loki_py.querier.plan import shapes, sizes
 from loki_py.shaping import shaper
 
 ROWS = 300
@@ -133,8 +133,7 @@ def plan_for(query):
 
 @pytest.fixture
 def stores(monkeypatch):
-    monkeypatch.setattr(portions, "SIFTED_BYTES_MIN", 0)
-    monkeypatch.setattr(portions, "RARE_RATIO", 0)
+    monkeypatch.setattr(shapes, "FILTERED_BYTES_MIN", 0)
     with Stores() as both:
         yield both
 
@@ -169,7 +168,7 @@ async def test_random_queries_over_random_packs_and_times_give_the_same(
     monkeypatch.setattr(shaper, "FEW_SHAPES", (128, 8)[first % 2])
     monkeypatch.setattr(shape_writer, "ROWS_MIN", 50)
     monkeypatch.setattr(shape_writer, "BLOCK_ROWS", rng.choice([100, 999]))
-    monkeypatch.setattr(shapes, "JOINED_ROWS_MAX", rng.choice([300, 9_999]))
+    monkeypatch.setattr(sizes, "SHAPED_ROWS", rng.choice([300, 9_999]))
     monkeypatch.setattr(rule, "TRIAL_BYTES_MIN", rng.choice([0, 1 << 20]))
     by_service = [lines_of(rng, 30) for _ in range(4)]
     rows = [
@@ -286,22 +285,6 @@ async def test_log_query_reads_only_the_rows_that_match(stores, stages):
     read = await stores.compare(f"{ALL} {stages}")
 
     assert (read.rows_sifted, read.block_rows) == (990, 10)
-
-
-@pytest.mark.parametrize(("word", "is_sifted"), [("slow", False), ("absent", True)])
-async def test_long_scan_sifts_large_packs_only_if_it_goes_far(
-    stores, monkeypatch, word, is_sifted
-):
-    for name in ("SMALL_ROWS_MAX", "CACHED_ROWS_MAX", "TRIED_ROWS_MIN"):
-        monkeypatch.setattr(portions, name, 100)
-    monkeypatch.setattr(portions, "FAR_ROWS_MIN", 10_000)
-    for start_ns in range(START, START + 20 * S, S):
-        lines = enumerate(["slow", "ok", "ok", "ok", "ok"] * 60, start_ns)
-        stores.flush([({"app": "a"}, *each) for each in lines])
-
-    read = await stores.compare(f'{ALL} |~ "{word[:2]}.{word[3:]}"')
-
-    assert bool(read.rows_sifted) == is_sifted
 
 
 async def test_packs_with_known_and_unknown_rows_are_evaluated_together(

@@ -91,8 +91,10 @@ THRESHOLDS = {
     "querier.tail.hub.SMALL_BYTES_MAX": (500,),
     "querier.exec.leaf_run.INLINE_ROWS_MAX": (0, 20),
     "querier.plan.coalesce.LOCAL_ROWS": (20,),
-    "querier.plan.planner.TASK_LINE_BYTES": (16 << 10,),
-    "querier.plan.rollups.PACKS_MAX": (2,),
+    "querier.plan.sizes.TASK_LINE_BYTES": (16 << 10,),
+    "querier.plan.rollups.ROWS_MAX": (100,),
+    "querier.plan.footers.PACKS_MAX": (2,),
+    "querier.plan.leading.PACKS_MARGIN": (1,),
     "querier.sources.packs.INLINE_CHUNKS_MAX": (0,),
     "cluster.replicas.assignment.INLINE_RUNS_MAX": (0,),
     "cluster.replicas.assignment.SPREAD_ROWS_MIN": (5,),
@@ -124,7 +126,7 @@ SIZE_THRESHOLDS = {
 
 WORKER_THRESHOLDS = {
     "querier.exec.leaf_run.INLINE_ROWS_MAX": (0,),
-    "querier.exec.leaf_run.GROUP_ROWS_MAX": (10, 100),
+    "querier.plan.sizes.BATCH_ROWS": (10, 100),
     "ingester.flush.flusher.SLICE_BYTES": (4 << 10,),
     "ingester.head.stream_table.LISTED_MIN": (3,),
     "workers.packs.PART_BYTES_MIN": (5 << 10,),
@@ -138,8 +140,8 @@ MEMORY_THRESHOLDS = {
     "distributor.streams.CACHED_BYTES_MAX": (5_000,),
     "ingester.range_digests.CACHED_DIGESTS_MAX": (200,),
     "querier.sources.index.INDEX_BYTES_MAX": (10_000, 100_000),
-    "querier.sources.pack_readers.FOOTERS_BYTES_MAX": (100_000,),
-    "querier.sources.pack_readers.ROLLUPS_BYTES_MAX": (5_000,),
+    "querier.plan.pack_caches.FOOTERS_BYTES_MAX": (100_000,),
+    "querier.plan.pack_caches.ROLLUPS_BYTES_MAX": (5_000,),
     "wire.label_cache.CACHED_BYTES_MAX": (5_000,),
 }
 """With these, caches evict all the time, and pools keep replacing their threads."""
@@ -148,20 +150,18 @@ SHAPE_THRESHOLDS = {
     "chunks.pack.shape_writer.BLOCK_ROWS": (30, 1 << 16),
     "chunks.pack.shape_writer.STRETCH_ROWS": (20, 1 << 15),
     "chunks.pack.shape_writer.ROWS_MIN": (1, 4),
-    "ingester.blocks.sidecars.LINE_BYTES_MIN": (0, 0, 2_000),
+    "ingester.blocks.pack_copies.LINE_BYTES_MIN": (0, 0, 2_000),
     "logql.shapes.rule.TRIAL_BYTES_MIN": (0, 1 << 20),
-    "querier.plan.hot_flushes.ROWS_MIN": (0, 0, 10),
-    "querier.plan.shapes.REPEATS_MIN": (0, 0, 2),
-    "querier.plan.shapes.SEARCHED_RATIO_MAX": (0, 0, 8),
-    "querier.plan.planner.UNSIFTED_RATIO": (0, 1),
-    "querier.plan.portions.RARE_RATIO": (0, 4),
-    "querier.plan.portions.SIFTED_BYTES_MIN": (0,),
-    "querier.plan.shapes.JOINED_ROWS_MAX": (50, 150_000),
-    "querier.sources.pack_readers.SHAPES_BYTES_MAX": (20_000, 1 << 27),
+    "querier.plan.flush_rows.ROWS_MIN": (0, 0, 10),
+    "querier.plan.hot_tier.UNPRUNED_SHARE_MAX": (1, 0.25),
+    "querier.plan.hot_tier.SEARCHED_RATIO_MAX": (0, 0, 8),
+    "querier.plan.flush_rows.FIRST_ROWS_RATIO": (0, 1),
+    "querier.plan.shapes.FILTERED_BYTES_MIN": (0,),
+    "querier.plan.sizes.SHAPED_ROWS": (50, 150_000),
+    "querier.plan.pack_caches.SHAPES_BYTES_MAX": (20_000, 1 << 27),
     "shaping.shaper.FEW_SHAPES": (1, 8, 128),
-    "querier.exec.division.DECIDED_ROWS_MAX": (10, 100),
 }
-"""With these, small packs have shapes and sidecars, and log queries use them too."""
+"""With these, small packs have shapes and copies, and log queries use them too."""
 
 ACTIVITIES = ((1, 1, 1), (20, 4, 1), (60, 1, 1))
 """The relative weights with which steps pick each tenant; a seed uses one triple."""

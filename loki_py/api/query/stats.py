@@ -144,6 +144,18 @@ def _plan_of(plan: LeafPlan) -> dict[str, Any]:
         "selector": print_matchers(matchers_in(plan.matchers)),
         "chunks": plan.chunks_count,
         "steps": [step._asdict() for step in plan.steps],
+        "pipeline": [
+            {
+                "step": name,
+                "batches": cost.batches,
+                "rowsIn": cost.rows_in,
+                "rowsOut": cost.rows_out,
+                "requests": cost.requests,
+                "bytes": cost.size_bytes,
+                "seconds": round(cost.seconds, 6),
+            }
+            for name, cost in plan.costs.items()
+        ],
         "tasksCount": plan.tasks_count,
         "tasks": plan.tasks,
     }

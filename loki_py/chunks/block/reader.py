@@ -297,17 +297,15 @@ class BlockFile:
         part: BlockPart,
         streams: Sequence[LabelSet],
         numbers: StreamIndex,
-        picked: tuple[Rows, Rows] | None = None,
     ) -> BlockRows:
         """Return a reader of the part for a caller that numbers streams differently.
 
         Args:
             numbers: maps a stream's number in the file to its position in `streams`.
-            picked: see `BlockRows`.
 
         Raises: CorruptData.
         """
-        return BlockRows(self._sections, part, streams, numbers, picked)
+        return BlockRows(self._sections, part, streams, numbers)
 
     def _blocks_of(self, tenant: str) -> Sequence[BlockEntry]:
         number = self._numbers[tenant]

@@ -35,7 +35,6 @@ class BlockRows:
     Args:
         streams: the label sets that results refer to.
         numbers: maps a stream's number in the file to its position in `streams`.
-        picked: for each run, the first row and the count of those to read.
     """
 
     def __init__(
@@ -44,7 +43,6 @@ class BlockRows:
         part: BlockPart,
         streams: Sequence[LabelSet],
         numbers: StreamIndex,
-        picked: tuple[Rows, Rows] | None = None,
     ) -> None:
         self._sections, self._part = sections, part
         self._streams, self._numbers = streams, numbers
@@ -53,16 +51,8 @@ class BlockRows:
         self._first: Rows = part.runs["row_first"]
         self._rows: Rows = part.runs["rows"]
         self._count = part.rows_max
-        if picked is not None:
-            self._first, self._rows = picked
-            self._count = int(self._rows.sum())
         if part.is_cut:
             self._cut_to_time()
-
-    @property
-    def segments(self) -> tuple[Rows, Rows, Rows]:
-        """Each run's number, and the first row and the count of those to read."""
-        return self._part.runs["run"], self._first, self._rows
 
     def times(self, columns: Columns, stats: ReadStats) -> TimeRuns | None:
         """Return each run's timestamps; None if wanted metadata must be read too."""

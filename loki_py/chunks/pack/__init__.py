@@ -8,5 +8,4 @@ Writing: `writer`, with `column_choice`, `columns`, `rollup_writer` and `shape_w
 Reading: `selection` chooses rows, `reader` says which `byte_ranges` they need, and
 `decoding` decodes them, with `pages` and `row_selection`. Queries use `scan`,
 with `page_search`, `rollup_reader` and `shape_reader`. `check` verifies a whole pack.
-A `sidecar` is the part of a pack that stays beside its block files.
 """

@@ -9,6 +9,7 @@ import pyarrow as pa
 
 from loki_py.errors import Undecodable
 
+U = TypeVar("U")
 T_co = TypeVar("T_co", covariant=True)
 
 ByteRange: TypeAlias = tuple[int, int]
@@ -61,27 +62,50 @@ class PackRead(Generic[T_co]):
     def size_bytes(self) -> int:
         return sum(length for _, length in self.ranges)
 
+    def then(self, function: Callable[[T_co], U]) -> "PackRead[U]":
+        """Return the same read, with a function applied to its result."""
+        return PackRead(self.ranges, lambda fetched: function(self.decode(fetched)))
+
 
 class SparseFile:
     """The fetched ranges of an object.
 
     Args:
-        ranges: (offset, bytes there), ascending and disjoint.
+        ranges: (offset, bytes there), ascending; none lies within another.
     """
 
     def __init__(self, ranges: Sequence[tuple[int, pa.Buffer]]) -> None:
+        self.parts = ranges
         self._offsets = [offset for offset, _ in ranges]
-        self._buffers = [buffer for _, buffer in ranges]
+
+    @property
+    def ranges(self) -> list[ByteRange]:
+        return [(offset, len(data)) for offset, data in self.parts]
+
+    @property
+    def size_bytes(self) -> int:
+        return sum(len(data) for _, data in self.parts)
+
+    def has(self, part: ByteRange) -> bool:
+        """Return whether a single fetched range contains all of these bytes."""
+        at = bisect_right(self._offsets, part[0]) - 1
+        return at >= 0 and sum(part) <= self._offsets[at] + len(self.parts[at][1])
+
+    def joined(self, other: "SparseFile") -> "SparseFile":
+        """Return the ranges of both, except those that lie within another."""
+        every = [*self.parts, *other.parts]
+        kept: list[tuple[int, pa.Buffer]] = []
+        for offset, data in sorted(every, key=lambda each: (each[0], -len(each[1]))):
+            if not kept or offset + len(data) > kept[-1][0] + len(kept[-1][1]):
+                kept.append((offset, data))
+        return SparseFile(kept)
 
     def slice(self, offset: int, length: int, /) -> pa.Buffer:
         """Return bytes of one range without copying them.
 
         Raises: Undecodable if no single fetched range contains all these bytes.
         """
-        number = bisect_right(self._offsets, offset) - 1
-        if number >= 0:
-            buffer = self._buffers[number]
-            start = offset - self._offsets[number]
-            if start + length <= len(buffer):
-                return buffer.slice(start, length)
-        raise Undecodable(f"bytes {offset} to {offset + length} were not fetched")
+        if not self.has((offset, length)):
+            raise Undecodable(f"bytes {offset} to {offset + length} were not fetched")
+        at = bisect_right(self._offsets, offset) - 1
+        return self.parts[at][1].slice(offset - self._offsets[at], length)

@@ -66,14 +66,12 @@ class Pack:
 
 
 def filter_read(
-    selection: PackSelection, row_filter: RowFilter | None
-) -> PackRead[PackSelection] | None:
+    selection: PackSelection, row_filter: RowFilter
+) -> PackRead[PackSelection]:
     """Return a `PackRead` that keeps only the rows that pass a metadata filter.
 
-    It reads neither lines nor timestamps. Returns None if there is no filter or no row.
+    It reads neither lines nor timestamps. The selection must not be empty.
     """
-    if row_filter is None or not selection:
-        return None
     columns = Columns(line=False, metadata=row_filter.metadata)
     read = decoded_read(selection, metadata_names_of([selection], columns))
 

@@ -1,6 +1,5 @@
 """The rows of a pack that a scan wants, narrowed down step by step. Pure."""
 
-from bisect import bisect_left
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -179,15 +178,6 @@ class PackSelection:
         some = self.take(meets & (start_ns < end_ns))
         return replace(some, start_ns=start_ns, end_ns=end_ns)
 
-    def widened(self, *, min_ns: int, max_ns: int) -> "PackSelection":
-        """Return the same rows, with bounds that include these times."""
-        from_ns = self.from_ns.copy()
-        through_ns = self.through_ns.copy()
-        if self:
-            np.minimum.at(from_ns, from_ns.argmin(), min_ns)
-            np.maximum.at(through_ns, through_ns.argmax(), max_ns)
-        return replace(self, from_ns=from_ns, through_ns=through_ns)
-
     def within(self, starts: Rows, ends: Rows) -> "PackSelection":
         """Return the rows within some row intervals (ascending and disjoint)."""
         own = self.row_first, self.row_first + self.rows
@@ -204,28 +194,6 @@ class PackSelection:
         """Return the rows outside some row intervals (ascending and disjoint)."""
         starts, ends = np.append(0, ends), np.append(starts, self.footer.rows)
         return self.within(starts[starts < ends], ends[starts < ends])
-
-    def leading(self, rows_count: int, *, newest_first: bool) -> npt.NDArray[np.bool_]:
-        """Mark the runs of the row groups that likely hold the first `rows_count` rows.
-
-        The estimate assumes that a run's rows are evenly spread over its time range.
-        """
-        near, far = self.from_ns.astype(float), self.through_ns.astype(float)
-        first = float(self.min_ns)
-        if newest_first:
-            near, far, first = -far, -near, -float(self.max_ns)
-        far = np.nextafter(far, np.inf)
-        rate, begin = self.rows / (far - near), np.clip(first, near, far)
-
-        def rows_before(bound: float) -> float:
-            return float((rate * (np.clip(bound, near, far) - begin)).sum())
-
-        starts = run_starts(self.row_group)
-        bounds = np.minimum.reduceat(near, starts)
-        ordered = np.sort(bounds)
-        count = bisect_left(ordered, float(rows_count), lo=1, key=rows_before)
-        leads: npt.NDArray[np.bool_] = bounds <= ordered[count - 1]
-        return leads.repeat(np.diff(starts, append=len(self.rows)))
 
     def split(self, line_bytes_max: int) -> "list[PackSelection]":
         """Split into selections of whole row groups, of about this many line bytes."""

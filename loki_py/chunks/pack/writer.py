@@ -69,7 +69,6 @@ class PackSummary:
         footer_bytes: how many bytes at the object's end a reader needs for the footer.
         rows: entries written.
         line_bytes: bytes of their lines.
-        sections_start: where the row groups end.
     """
 
     chunks: pl.DataFrame
@@ -78,7 +77,6 @@ class PackSummary:
     footer_bytes: int
     rows: int
     line_bytes: int
-    sections_start: int
 
 
 class PackWriter:
@@ -172,7 +170,6 @@ class PackWriter:
                 KEY_WRITER: self._writer,
             }
         )
-        sections_start = self._sink.written
         properties = {
             **self._write_sections(),
             # Releases up to 0.4.0 need this to open a pack.
@@ -194,7 +191,6 @@ class PackWriter:
             footer_bytes,
             int(chunks["rows"].sum()),
             int(chunks["bytes"].sum()),
-            sections_start,
         )
 
     def _segment_starts(self, batch: EntryBatch, slices: Rows | None) -> Rows:

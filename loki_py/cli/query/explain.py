@@ -11,6 +11,9 @@ from loki_py.cli.terminal import shown
 from loki_py.client.connection import QUERY_RANGE, RequestFailed
 from loki_py.client.paging import Page
 
+_COUNTS = "rowsIn", "rowsOut", "requests", "bytes"
+_ROW = "  {:<12} {:>12} {:>12} {:>9} {:>14} {:>9}"
+
 
 def explain(runner: QueryRunner, query: RangeQuery) -> None:
     """Run the query's first request, and print its plan instead of its result.
@@ -33,14 +36,23 @@ def explain(runner: QueryRunner, query: RangeQuery) -> None:
 
 
 def plan_lines(leaves: Sequence[Mapping[str, Any]]) -> Iterator[str]:
-    """Yield, for each leaf, its scan, what each step pruned, and its tasks."""
+    """Yield, for each leaf, its scan, its steps, what was pruned, and its tasks."""
     if not leaves:
         yield "the query reads no entries"
     for leaf in leaves:
         yield f"scan {leaf['selector']}: {leaf['chunks']:,} chunks match"
+        if ran := leaf.get("pipeline"):
+            yield _ROW.format("step", "rows in", "rows out", "requests", "bytes", "ms")
+            for step in ran:
+                counts = (
+                    step[key] for key in ("rowsIn", "rowsOut", "requests", "bytes")
+                )
+                cells = *map("{:,}".format, counts), f"{1e3 * step['seconds']:,.1f}"
+                yield _ROW.format(step["step"], *cells)
+        yield "  pruned:"
         for step in leaf["steps"]:
             pruned = f"{step['pruned']:>12,} {step['unit']}"
-            yield f"  {step['step']:<10} {pruned} {step['reason']}"
+            yield f"    {step['step']:<10} {pruned} {step['reason']}"
         yield f"  tasks: {leaf['tasksCount']:,}"
         yield from (f"    {task}" for task in leaf["tasks"])
         if more := leaf["tasksCount"] - len(leaf["tasks"]):

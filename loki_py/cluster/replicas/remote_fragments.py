@@ -8,7 +8,7 @@ the same entries, so the query can be retried without the failed instance.
 
 import asyncio
 import math
-from collections.abc import Callable, Hashable, Iterator, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from concurrent.futures import CancelledError, Future, wait
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -192,10 +192,6 @@ class RemoteFragment(PeerFragment):
                 batches.append(decode_batch(payload, header.batch, self.streams))
                 stats.add(counts_of(ReadStats, header.stats))
         return concat(batches)
-
-    def fetch(self, columns: Columns, stats: ReadStats) -> Callable[[], EntryBatch]:
-        batch = self.read(columns, stats)
-        return lambda: batch
 
     def digests(self) -> Digests | None:
         if self.selection.header.digests != KIND:

@@ -2,6 +2,6 @@
 
 The `cutter` writes a generation to a file. The `store` tracks the files, and its
 `flush_records` say which are flushed. Queries read `fragments`, with the help of
-`sidecars`. `damaged_files` erases what cannot be read. `unflushed` reads the folder
+`pack_copies`. `damaged_files` erases what cannot be read. `unflushed` reads the folder
 from another process.
 """

@@ -14,8 +14,8 @@ from loki_py.ingester.head.fragments import SelectedStreams
 from loki_py.model.batch import EntryBatch, Rows, StreamIndex
 from loki_py.model.labels import LabelSet
 from loki_py.model.runs import StreamRuns, TimeRuns
-from loki_py.scan.fragments import Fragment, ScopedFragment, cache_key_of
-from loki_py.scan.hot_fragments import FlushedFile, HotFragment
+from loki_py.scan.fragments import Fragment, ScopedFragment
+from loki_py.scan.hot_fragments import FlushScan, HotFragment
 from loki_py.scan.scopes import ALWAYS, Scope, Spans
 from loki_py.scan.spec import Columns, ReadStats, Scan, Skipped
 
@@ -47,8 +47,7 @@ class FileScan:
     streams: Sequence[LabelSet]
     numbers: StreamIndex
     origin: str
-    span: tuple[int, int]
-    flushed: FlushedFile | None
+    flush: FlushScan | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,14 +56,12 @@ class BlockFragment(HotFragment):
 
     Attributes:
         span: a time range that restricts the fragment beyond the scan's own range.
-        picks: the arguments of `picked`, if it has only some rows of the runs.
         windows: rows outside them need not be read; a `ScopedFragment` drops them.
     """
 
     scan: FileScan
     part: BlockPart
     span: tuple[int, int] = ALWAYS[0]
-    picks: tuple[Rows, Rows, Rows] | None = None
     windows: Spans = ALWAYS
 
     @property
@@ -85,7 +82,7 @@ class BlockFragment(HotFragment):
 
     @property
     def rows_max(self) -> int:
-        return int(self.picks[-1].sum()) if self.picks else self.part.rows_max
+        return self.part.rows_max
 
     @property
     def rows_expected(self) -> int:
@@ -99,13 +96,13 @@ class BlockFragment(HotFragment):
 
     @property
     def runs(self) -> StreamRuns:
-        _, runs = self.whole_runs
-        runs = runs.take(self.picks[0]) if self.picks else runs
+        stored = self.part.runs
+        runs = StreamRuns(self.run_streams, stored["min_ns"], stored["max_ns"])
         return runs.clipped(self.min_ns, self.max_ns) if self.part.is_cut else runs
 
     @property
     def run_bytes(self) -> Rows | None:
-        return None if self.part.is_cut or self.picks else self.part.runs["line_bytes"]
+        return None if self.part.is_cut else self.part.runs["line_bytes"]
 
     @property
     def line_bytes_max(self) -> int:
@@ -113,31 +110,19 @@ class BlockFragment(HotFragment):
 
     @property
     def cache_key(self) -> str:
-        key = f"{self.part.name} {self.scan.local.generation} {self.span}"
-        return cache_key_of(key, np.array(self.picks).tobytes()) if self.picks else key
+        return f"{self.part.name} {self.scan.local.generation} {self.span}"
 
     @property
-    def flushed(self) -> FlushedFile | None:
-        return None if self.picks or self.span != ALWAYS[0] else self.scan.flushed
+    def flush(self) -> FlushScan | None:
+        return self.scan.flush if self.span == ALWAYS[0] else None
 
     @property
-    def scan_span(self) -> tuple[int, int]:
-        return self.scan.span
-
-    @property
-    def whole_runs(self) -> tuple[Rows, StreamRuns]:
-        runs = self.part.runs
-        stream = self.scan.numbers.take(runs["stream"])
-        return runs["run"], StreamRuns(stream, runs["min_ns"], runs["max_ns"])
-
-    def picked(self, run: Rows, first: Rows, rows: Rows, *, in_time: bool) -> Fragment:
-        part = self.part if in_time else replace(self.part, is_cut=False)
-        picks = None if rows.sum() == part.rows_max else (run, first, rows)
-        return BlockFragment(self.scan, part, self.span, picks)
+    def run_streams(self) -> StreamIndex:
+        return self.scan.numbers.take(self.part.runs["stream"])
 
     def restrict(self, scope: Scope) -> Fragment | None:
         wanted = scope.streams.take(self.scan.numbers, mode="clip")
-        part = self.part if self.picks else self.part.of_streams(wanted)
+        part = self.part.of_streams(wanted)
         if part is None:
             return None
         span = scope.span_within(self.span, part.min_ns, part.max_ns)
@@ -145,7 +130,7 @@ class BlockFragment(HotFragment):
         if (min_ns, max_ns) != (part.min_ns, part.max_ns):
             part = replace(part, min_ns=min_ns, max_ns=max_ns, is_cut=True)
         return ScopedFragment.of(
-            BlockFragment(self.scan, part, span, self.picks, scope.spans), scope
+            BlockFragment(self.scan, part, span, scope.spans), scope
         )
 
     def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:
@@ -167,16 +152,14 @@ class BlockFragment(HotFragment):
 
     def _read(self, read: Callable[[BlockRows], T], stats: ReadStats) -> T:
         scan, before = self.scan, _touched_bytes(stats)
-        part = self.part.of_runs(self.picks[0]) if self.picks else self.part
-        picked = self.picks[1:] if self.picks else None
         try:
-            found = read(scan.local.file.rows(part, scan.streams, scan.numbers, picked))
+            found = read(scan.local.file.rows(self.part, scan.streams, scan.numbers))
         except CorruptData as error:
             scan.local.is_damaged = True
             block, *others = self.part.blocks
             for one in self.part.by_block() if others else ():
                 # Read block by block, so that the error names the damaged one.
-                replace(self, part=one, picks=None)._read(read, stats)  # noqa: SLF001
+                replace(self, part=one)._read(read, stats)  # noqa: SLF001
             raise CopyDamaged(
                 f"block {block} of {scan.local.path.name} is damaged: {error}"
             ) from error
@@ -211,6 +194,7 @@ def fragments_of_files(
     fragments: list[Fragment] = []
     chunks = in_time = matched = 0
     refs = None
+    flushes: dict[str, FlushScan] = {}
     for local, part in files:
         chunks += part.chunks
         if part.max_ns < start_ns or part.min_ns >= end_ns:
@@ -231,13 +215,16 @@ def fragments_of_files(
             local.is_damaged = True
             raise CopyDamaged(f"{local.path.name} is damaged: {error}") from error
         origin = store.origin_of(local, part)
-        span = start_ns, end_ns
-        scan = FileScan(
-            store, local, wanted.streams, numbers, origin, span, part.in_flush
-        )
+        flush = flushes.get(part.flushed)
+        if flush is None and part.copies:
+            flush = FlushScan(part.copies, (start_ns, end_ns), [])
+            flushes[part.flushed] = flush
+        scan = FileScan(store, local, wanted.streams, numbers, origin, flush)
         for each in found:
-            fragments.append(BlockFragment(scan, each))
+            fragments.append(fragment := BlockFragment(scan, each))
             matched += len(each.runs["run"])
+            if flush:
+                flush.run_streams.append(fragment.run_streams)
     return (
         fragments,
         matched,

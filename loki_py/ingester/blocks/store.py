@@ -47,9 +47,8 @@ from loki_py.ingester.blocks.flush_records import (
     decode_record,
     encode_record,
 )
-from loki_py.ingester.blocks.sidecars import remove_sidecars, sidecar_path
+from loki_py.ingester.blocks.pack_copies import copy_path, remove_copies
 from loki_py.ingester.head.stream_table import Refs
-from loki_py.scan.hot_fragments import FlushedFile
 from loki_py.storage import journal
 
 BLOCKS_SUFFIX = ".blocks"
@@ -74,7 +73,7 @@ class TenantPart:
         chunks: the number of chunks; a chunk is one stream's part of a block.
         flushed: the ULID of the flush that uploaded this part; "" while it is
             unflushed.
-        in_flush: what queries need of that flush.
+        copies: see `FlushScan`; empty if queries cannot use the flush's packs.
     """
 
     refs: Refs
@@ -83,7 +82,7 @@ class TenantPart:
     max_ns: int
     chunks: int
     flushed: str = ""
-    in_flush: FlushedFile | None = None
+    copies: Mapping[str, str] = field(default_factory=dict)
 
 
 @dataclass(slots=True)
@@ -132,7 +131,7 @@ class BlockStore:
         on_damaged: called, on any thread, with a block file that was just quarantined.
     """
 
-    def __init__(self, folder: Path, sidecar_folder: Path | None = None) -> None:
+    def __init__(self, folder: Path, copies_folder: Path | None = None) -> None:
         self.files: dict[int, LocalFile] = {}
         self.records: dict[str, FlushRecord] = {}
         self.on_damaged: Callable[[Path], None] = lambda _: None
@@ -140,8 +139,8 @@ class BlockStore:
         # The generations of each flush's block files, keyed by the flush's ULID.
         self._generations: dict[str, Sequence[int]] = {}
         self._unused: dict[int, LocalFile] = {}  # removed from `files`, still on disk
-        self._sidecar_folder = sidecar_folder or folder
-        self._dropped_packs: set[str] = set()  # whose sidecars may still be on disk
+        self._copies_folder = copies_folder or folder
+        self._dropped_packs: set[str] = set()  # whose copies may still be on disk
         self._mapped_bytes = 0
 
     def open_all(self) -> None:
@@ -298,14 +297,12 @@ class BlockStore:
         """Add a flush record, and mark its tenant's parts of `files` as flushed."""
         self.records[record.ulid] = record
         self._generations[record.ulid] = [local.generation for local in files]
-        paths = tuple(str(sidecar_path(self._sidecar_folder, k)) for k in record.packs)
-        numbers = {file_id: at for at, file_id in enumerate(record.files)}
-        has_copies = len(numbers) < len(files)  # a restore can leave a file twice
+        copies = {key: str(copy_path(self._copies_folder, key)) for key in record.packs}
+        is_repeated = len({*record.files}) < len(files)  # a restore can do that
         for local in files:
             part = local.parts[record.tenant]
             part.flushed = record.ulid
-            in_flush = FlushedFile(record.tenant, paths, numbers[local.file.id])
-            part.in_flush = in_flush if paths and not has_copies else None
+            part.copies = {} if is_repeated else copies
 
     async def replace_record(self, old: FlushRecord, new: FlushRecord) -> None:
         """Let a later flush of the same files take the place of an earlier one.
@@ -422,7 +419,7 @@ class BlockStore:
         next start, `settle_records` drops the remaining parts of that flush.
         """
         packs = self._dropped_packs.copy()
-        remove_sidecars(self._sidecar_folder, packs)
+        remove_copies(self._copies_folder, packs)
         self._dropped_packs -= packs
         unused = list(self._unused.values())
         with journal.removing(self._folder, [local.path.name for local in unused]):

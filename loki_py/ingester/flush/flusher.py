@@ -16,7 +16,7 @@ import io
 import shutil
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from itertools import pairwise
 from pathlib import Path
@@ -30,12 +30,11 @@ from loki_py.base.runtime.logs import logger_of
 from loki_py.chunks.block.parts import BlockPart
 from loki_py.chunks.pack.column_choice import names_by_priority
 from loki_py.chunks.pack.order import pack_order_of
-from loki_py.chunks.pack.sidecar import FILE_SHIFT, Segments
 from loki_py.chunks.pack.writer import ByteSink, PackSummary, PackWriter
 from loki_py.chunks.sorting import distinct_in_order
 from loki_py.errors import CorruptData
 from loki_py.index.files import PackEntry, encode_index_file
-from loki_py.ingester.blocks import sidecars
+from loki_py.ingester.blocks import pack_copies
 from loki_py.ingester.blocks.flush_records import FlushRecord
 from loki_py.ingester.blocks.store import LocalFile
 from loki_py.ingester.head.fragments import FIRST_NS, LAST_NS
@@ -149,7 +148,7 @@ class PackJob:
     is_small: bool
     is_urgent: bool
     removed: Tombstones = NO_TOMBSTONES
-    has_sidecars: bool = False
+    keeps_copies: bool = False
     part: int = 0
     parts_count: int = 1
 
@@ -205,7 +204,6 @@ class _BlockMerge:
             `ahead` is None after the last slice.
         duplicates: the number of duplicates dropped from the slices before `position`.
         damage: the first error found in each damaged block file, keyed by generation.
-        segments: where the files have the rows of the last pack, if it has a sidecar.
         is_disk_full: whether a pack did not fit on the local disk.
     """
 
@@ -216,9 +214,7 @@ class _BlockMerge:
         self.is_disk_full = False
         self.position = self.duplicates = 0
         self.ahead: EntryBatch | None = None
-        self.segments: list[Segments] = []
-        self._segments_ahead: Sequence[Segments] = ()
-        self._has_sidecars = job.has_sidecars
+        self.keeps_copies = job.keeps_copies
         self._files = files
         self._streams, self._numbers = _numbered(tenant, files)
         self._removed = job.removed.over(self._streams) if job.removed else None
@@ -230,7 +226,7 @@ class _BlockMerge:
         every = FlushSlice(np.arange(len(self._streams)))
         self._names = names_by_priority(
             {name for local in files for name in local.file.metadata_names(tenant)},
-            (batch for batch, _ in self._read(every, Columns(line=False))),
+            self._read(every, Columns(line=False)),
             has_rest=self._has_rest,
         )
         self.seek(0)
@@ -239,10 +235,9 @@ class _BlockMerge:
         """Read the first non-empty slice at or after this position."""
         self.ahead = None
         for at in range(position, len(self._slices)):
-            read = [*self._read(self._slices[at], Columns())]
-            if found := [*filter(len, (self._remaining(batch) for batch, _ in read))]:
+            read = self._read(self._slices[at], Columns())
+            if found := [*filter(len, map(self._remaining, read))]:
                 self.position, self.ahead = at, concat(found)
-                self._segments_ahead = [segments for _, segments in read]
                 return
 
     def write(self, sink: ByteSink, instance_id: str, bytes_max: int) -> PackSummary:
@@ -256,7 +251,6 @@ class _BlockMerge:
             shaper=masked_lines_of,
         )
         written_bytes = 0
-        self.segments = []
         while self.ahead is not None and written_bytes < bytes_max:
             batch = self._sorted(self.ahead)
             for local in self._files:
@@ -271,9 +265,6 @@ class _BlockMerge:
         rows = distinct_in_order(ahead, self._ranks)
         batch = ahead if rows is None else ahead.take(rows)
         self.duplicates += len(ahead) - len(batch)
-        if self._has_sidecars:
-            rows = np.arange(len(ahead)) if rows is None else rows
-            self.segments.append(Segments.joined(self._segments_ahead).of_rows(rows))
         return batch
 
     def _remaining(self, batch: EntryBatch) -> EntryBatch:
@@ -297,18 +288,15 @@ class _BlockMerge:
         )
 
     def _timestamps_of(self, part: FlushSlice) -> Timestamps:
-        found = (batch.timestamp_ns for batch, _ in self._read(part, TIMES_ONLY))
+        found = (batch.timestamp_ns for batch in self._read(part, TIMES_ONLY))
         return np.concatenate([np.zeros(0, np.int64), *found])
 
-    def _read(
-        self, part: FlushSlice, columns: Columns
-    ) -> Iterator[tuple[EntryBatch, Segments]]:
+    def _read(self, part: FlushSlice, columns: Columns) -> Iterator[EntryBatch]:
         """Yield the slice's rows block by block; `stream` indexes `self._streams`."""
         is_in_slice = np.zeros(len(self._streams), np.bool_)
         is_in_slice[part.numbers] = True
-        for at, local in enumerate(self._files):
+        for local, numbers in zip(self._files, self._numbers, strict=True):
             checkpoint()
-            numbers = self._numbers[at]
             wanted = is_in_slice.take(numbers)
             if not wanted.any():
                 continue
@@ -320,9 +308,7 @@ class _BlockMerge:
             for each in found:
                 with self._recording_damage(local):
                     rows = local.file.rows(each, self._streams, numbers)
-                    run, *picked = rows.segments
-                    segments = Segments(run + (at << FILE_SHIFT), *picked)
-                    yield rows.batch(columns, ReadStats()), segments
+                    yield rows.batch(columns, ReadStats())
             local.release_pages()
 
     @contextmanager
@@ -351,7 +337,7 @@ class Flusher:
     Args:
         store: where packs and index files go.
         instance_id: the writing instance; part of every key.
-        folder: for sidecars, and for packs before their upload.
+        folder: for packs before their upload, and for the hot tier's copies.
     """
 
     def __init__(
@@ -370,9 +356,9 @@ class Flusher:
         self._encoding = threading.Lock()
 
     def start(self, hot_packs: Iterable[str]) -> None:
-        """Make the folder, and remove all but the sidecars of these packs."""
+        """Make the folder, and remove all but the copies of these packs."""
         self._folder.mkdir(parents=True, exist_ok=True)
-        used = {sidecars.sidecar_path(self._folder, key) for key in hot_packs}
+        used = {pack_copies.copy_path(self._folder, key) for key in hot_packs}
         for leftover in {*self._folder.iterdir()} - used:
             leftover.unlink()
 
@@ -397,14 +383,15 @@ class Flusher:
             is_small: small flushes upload concurrently, but encode one at a time. Many
                 busy threads would keep the GIL from the event loop.
             is_urgent: whether another process must not pause the work for queries.
-            stays_hot: whether the hot tier will keep the files, and remove sidecars.
+            stays_hot: whether the hot tier will keep the files, and remove the copies
+                of their packs.
 
         Raises: OSError, Unavailable if the store refuses. Nothing is visible then.
         """
         now_ns = clock.now_ns()
         newest_ns = max(0, *(local.parts[tenant].max_ns for local in files))
         line_bytes = sum(local.parts[tenant].line_bytes for local in files)
-        is_worthwhile = stays_hot and line_bytes >= sidecars.LINE_BYTES_MIN
+        is_worthwhile = stays_hot and line_bytes >= pack_copies.LINE_BYTES_MIN
         job = PackJob(
             tenant=tenant,
             files=files,
@@ -415,7 +402,7 @@ class Flusher:
             is_small=is_small,
             is_urgent=is_urgent,
             removed=removed,
-            has_sidecars=is_worthwhile and not (without or removed),
+            keeps_copies=is_worthwhile and not (without or removed),
         )
         unused: set[str] = set()
 
@@ -428,7 +415,7 @@ class Flusher:
             if not outcome.damage:  # otherwise the packs lack rows of the files
                 unused.difference_update(outcome.record.keys)
         finally:
-            sidecars.remove_sidecars(self._folder, unused)
+            pack_copies.remove_copies(self._folder, unused)
         return outcome
 
     def _flush(self, job: PackJob, put: Put, clock: Clock) -> FlushOutcome:
@@ -491,10 +478,9 @@ class Flusher:
                 summary = self._on_disk(path, merge)
             if summary is not None:
                 put(key, path)
-                if merge.segments:
-                    target = sidecars.sidecar_path(self._folder, key)
-                    segments = Segments.joined(merge.segments)
-                    sidecars.write_sidecar(target, path, summary, segments)
+                if merge.keeps_copies:
+                    with suppress(OSError):
+                        path.rename(pack_copies.copy_path(self._folder, key))
         finally:
             path.unlink(missing_ok=True)
         if summary is None:

@@ -1,5 +1,5 @@
-"""Fetch and run scan tasks; nothing here decides how a fragment is accessed.
+"""Run the steps of a plan; nothing here decides how a fragment is accessed.
 
-Reading order: `executor`, `task_queue`, `planning`, `leaf_run`, `evaluation`, `rows`;
-between processes, `division`, `shards` and `served`.
+Reading order: `executor`, `leaf_run`, `batches`, `fetching`, `evaluation`; between
+processes, `division`, `shards` and `served`.
 """

@@ -1,190 +1,246 @@
-"""Turn fetched scan tasks into partial results; the work of a leaf's runners."""
+"""The last step of every plan: decode the rows, filter them, and evaluate the leaf."""
 
 import time
-from collections.abc import Callable, Hashable, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Hashable, Iterator, Sequence
+from dataclasses import replace
 from itertools import groupby
+from typing import TypeAlias, cast
 
 import numpy as np
 import pyarrow as pa
 
 from loki_py.base.time_units import NS_PER_MS
+from loki_py.chunks.pack.byte_ranges import PackRead, SparseFile
+from loki_py.chunks.pack.decoding import FetchedRows
+from loki_py.chunks.pack.reader import row_read
+from loki_py.chunks.pack.scan import Scanned, scanned
+from loki_py.errors import CorruptData
 from loki_py.logql.exec.portions import PARSED_BYTES_MAX, PARSED_RATIO, parsed_rows_of
 from loki_py.model.batch import EntryBatch, concat
+from loki_py.model.runs import run_starts
 from loki_py.querier.context import QueryContext
-from loki_py.querier.exec.rows import TaskRows, fetch_rows
-from loki_py.querier.plan.fetched_packs import decoded_together
-from loki_py.querier.plan.pack_fragments import RowGroups
-from loki_py.querier.plan.planner import LeafScan
-from loki_py.querier.plan.tasks import AccessPath, ScanTask
-from loki_py.scan.fragments import FragmentGroup
+from loki_py.querier.plan.pack_fragments import RowGroups, ShapedRows
+from loki_py.querier.plan.peers import ReceivedRows
+from loki_py.querier.plan.step import NO_READ, Step, Tasks
+from loki_py.querier.plan.tasks import AccessPath, LeafScan, ScanTask
+from loki_py.scan.fragments import FragmentGroup, projected
 from loki_py.scan.spec import ReadStats
 
-BATCH_NS = 25 * NS_PER_MS
-"""Target time to evaluate one batch: a query can stop only between batches."""
+SLICE_NS = 25 * NS_PER_MS
+"""Target time to evaluate one slice of rows: a query can stop only between slices."""
 
-BATCH_ROWS_MIN, BATCH_ROWS_MAX = 512, 100_000
-BATCH_ROWS_FIRST, BATCH_ROWS_FIRST_BY_LINE = 65_536, 4_096
-"""Rows per batch until the evaluation speed is measured. The smaller value applies if
+SLICE_ROWS_MIN, SLICE_ROWS_MAX = 512, 100_000
+SLICE_ROWS_FIRST, SLICE_ROWS_FIRST_BY_LINE = 65_536, 4_096
+"""Rows per slice until the evaluation speed is measured. The smaller value applies if
 lines are evaluated one by one."""
 
 DECODED_ROW_BYTES = 32
 """The memory of a decoded row, beside its text."""
 
 WORK_ROW_BYTES = 256
-"""The memory that evaluating a row takes while its batch runs."""
+"""The memory that evaluating a row takes while its slice runs."""
+
+_Partials: TypeAlias = dict[ScanTask, list[object]]
 
 
-@dataclass(slots=True, eq=False)
-class StartedTask:
-    """The state of a running task, from its fetch until its results are added.
-
-    Attributes:
-        fetched: the fetched rows; None if the task needs no fetch, is REMOTE, or was
-            already decoded.
-    """
-
-    task: ScanTask
-    fetch_bytes: int
-    fetched: TaskRows | None = None
-    partials: list[object] = field(default_factory=list)
-    stats: ReadStats = field(default_factory=ReadStats)
-
-
-class Evaluation:
-    """Evaluates the tasks of one leaf. May be used from any thread.
+class Evaluate(Step[SparseFile]):
+    """Leaves every task done.
 
     Args:
-        after_batch: is called between the batches of a long task.
+        after_slice: is called between the slices of a long task.
 
     Attributes:
         is_over: set when no more results are wanted.
     """
 
+    name = "evaluate"
+    reads_rows = True
+
     def __init__(
-        self, leaf: LeafScan, context: QueryContext, after_batch: Callable[[], None]
+        self, leaf: LeafScan, context: QueryContext, after_slice: Callable[[], None]
     ) -> None:
-        self._leaf, self._context, self._after_batch = leaf, context, after_batch
+        self._leaf, self._context, self._after_slice = leaf, context, after_slice
         self._shortcuts = leaf.evaluator.shortcuts
         self.is_over = False
         by_line = leaf.evaluator.by_line
-        self._batch_rows = BATCH_ROWS_FIRST_BY_LINE if by_line else BATCH_ROWS_FIRST
+        self._slice_rows = SLICE_ROWS_FIRST_BY_LINE if by_line else SLICE_ROWS_FIRST
 
-    def joins(self, task: ScanTask) -> bool:
-        """Return whether a task gains from being evaluated together with others."""
-        if not self._leaf.stops_early:
-            return self._shortcuts.of_parts is not None
-        # Packs share their decoding and one limit, which must count no entry twice.
-        may_repeat = task.columns.limit and task.duplicates
-        return isinstance(task.fragment, RowGroups) and not may_repeat
+    def takes(self, _: ScanTask) -> bool:
+        return True
 
-    def run(self, group: Sequence[StartedTask]) -> None:
-        """Set the partial results of one task, or of several that it `joins`."""
+    def reads_of(self, tasks: Tasks) -> list[PackRead[SparseFile]]:
+        return [*map(_read_of, tasks)]
+
+    def apply(
+        self, tasks: Tasks, found: Sequence[SparseFile], stats: ReadStats
+    ) -> list[Tasks]:
+        memory, read_bytes = self._context.memory, stats.head_bytes + stats.block_bytes
+        memory.set(id(tasks), sum(map(_decoded_bytes_of, tasks)))
+        fetched = dict(zip(tasks, found, strict=True))
+        partials = {task: self._from_timestamps(task, stats) for task in tasks}
         # Only neighbours are joined, and each pack may have a task of either kind.
-        by_kind = sorted(group, key=lambda each: each.task.access is AccessPath.SHAPES)
-        decoded = self._rows_of(by_kind)
-        for _, alike in groupby(decoded, lambda pair: _layout_of(pair[1])):
-            tasks, batches = zip(*alike, strict=True)
-            if self._leaf.stops_early:
-                # The first task gets all results, of rows in the order of arrival.
-                tasks = tasks[:1]
-                batches = batches[::-1] if self._leaf.scan.newest_first else batches
-            self._map(tasks, batches)
-        if not self.is_over:  # otherwise the results may be incomplete
-            self.keep(group)
-
-    def keep(self, group: Sequence[StartedTask]) -> None:
-        """Reserve the memory of the tasks' partial results, and cache them."""
-        leaf = self._leaf
-        for each in group:
-            if each.task.partial is None:
-                size_bytes = sum(map(leaf.evaluator.bytes_of, each.partials))
-                self._context.memory.set(each, size_bytes)
-                if each.task.cache_key and leaf.cache:
-                    leaf.cache.store(each.task, each.partials, each.stats)
-
-    def _rows_of(
-        self, group: Sequence[StartedTask]
-    ) -> list[tuple[StartedTask, EntryBatch]]:
-        """Return the tasks that have rows to evaluate, with these rows."""
-        fetched = {each: rows for each in group if (rows := self._fetched(each))}
-        for each in fetched:
-            self._context.memory.set(
-                each, each.fetch_bytes + _decoded_bytes_of(each.task)
-            )
-        batches = decoded_together([rows.decode for rows in fetched.values()])
-        found = []
-        for (started, rows), decoded in zip(fetched.items(), batches, strict=True):
+        unread = [task for task in tasks if not partials[task]]
+        unread.sort(key=lambda task: task.access is AccessPath.SHAPES)
+        rows = {}
+        for task, batch in zip(unread, _decoded(unread, fetched, stats), strict=True):
             self._context.checkpoint()
-            batch = rows.filtered(decoded)
-            self._note_rows(started, batch)
-            if batch:
-                found.append((started, batch))
-        return found
+            rows[task] = self._filtered(task, batch, stats)
+        self._context.decoded_bytes += stats.head_bytes + stats.block_bytes - read_bytes
+        memory.set(id(tasks), sum(batch.held_bytes for batch in rows.values()))
+        with_rows = (task for task, batch in rows.items() if batch)
+        for _, alike in groupby(with_rows, lambda task: _layout_of(rows[task])):
+            self._map({task: rows[task] for task in alike}, partials)
+        memory.set(id(tasks), 0)
+        return [
+            [
+                replace(
+                    task,
+                    ranges=fetched[task].ranges if task.pack else (),
+                    fetched=None,
+                    partials=partials[task],
+                    rows_evaluated=len(rows[task]) if task in rows else 0,
+                )
+            ]
+            for task in tasks
+        ]
 
-    def _fetched(self, started: StartedTask) -> TaskRows | None:
-        """Return a task's rows; None if its partial results were set without them."""
-        task, stats, leaf = started.task, started.stats, self._leaf
-        fetched, started.fetched = started.fetched, None
-        self._context.checkpoint()
-        if task.access is AccessPath.REMOTE:
-            return None
-        if task.partial is not None:
-            started.partials.append(task.partial())
-            return None
+    def _from_timestamps(self, task: ScanTask, stats: ReadStats) -> list[object]:
         if task.access is AccessPath.TIMESTAMPS and (
             (runs := task.fragment.read_timestamps(task.columns, stats)) is not None
         ):
             assert self._shortcuts.from_times is not None
             stats.units_timed += 1
-            started.partials.append(self._shortcuts.from_times(runs))
-            return None
-        return fetched or fetch_rows(task, leaf.scan.columns, stats)
+            return [self._shortcuts.from_times(runs)]
+        return []
 
-    def _note_rows(self, started: StartedTask, batch: EntryBatch) -> None:
-        task, stats = started.task, started.stats
-        if isinstance(task.fragment, FragmentGroup):
-            stats.units_read += len(task.fragment.members)
-        elif not stats.units_repeated:
-            stats.units_read += 1
-        self._context.decoded_bytes += stats.head_bytes + stats.block_bytes
-        self._context.memory.set(started, started.fetch_bytes + batch.held_bytes)
+    def _filtered(
+        self, task: ScanTask, batch: EntryBatch, stats: ReadStats
+    ) -> EntryBatch:
+        """Drop the duplicate, deleted and expired rows."""
+        rows, columns = task.fragment, self._leaf.scan.columns
+        stats.units_read += len(rows.members) if isinstance(rows, FragmentGroup) else 1
+        if task.duplicates:
+            batch = task.duplicates.unique(batch, task.origin, stats)
+        if task.tombstones:
+            batch = batch.filter(task.tombstones.live(batch))
+        if task.has_filters and task.columns != columns:
+            batch = projected(batch, columns)
+        if task.relabel:
+            batch = replace(batch, streams=task.relabel(batch.streams))
+        return batch
 
-    def _map(self, tasks: Sequence[StartedTask], batches: Sequence[EntryBatch]) -> None:
-        """Evaluate the rows of the tasks together, in batches of about BATCH_NS."""
-        leaf, rows = self._leaf, concat(batches)
+    def _map(self, rows_of: dict[ScanTask, EntryBatch], partials: _Partials) -> None:
+        """Evaluate the rows of some tasks together, in slices of about SLICE_NS."""
+        leaf, tasks, batches = self._leaf, [*rows_of], [*rows_of.values()]
+        is_reversed = leaf.stops_early and leaf.scan.newest_first
+        if leaf.stops_early:  # the first task gets all results
+            tasks = tasks[:1]
+        # Rows are evaluated in their order of arrival.
+        rows = concat(batches[::-1] if is_reversed else batches)
         ends = np.cumsum([*map(len, batches)])
+        results: list[list[object]] = [[] for _ in tasks]
+        for start, batch in self._slices_of(rows):
+            if len(tasks) == 1:
+                mapped = [leaf.evaluator.map(batch)]
+            else:
+                assert self._shortcuts.of_parts is not None
+                mapped = [*self._shortcuts.of_parts(batch, ends - start)]
+            for own, partial in zip(results, mapped, strict=True):
+                own.append(partial)
+        for task, own in zip(tasks, results, strict=True):
+            # Among rows with equal timestamps, the last row must come first.
+            partials[task] += own[::-1] if is_reversed else own
+
+    def _slices_of(self, rows: EntryBatch) -> Iterator[tuple[int, EntryBatch]]:
+        """Yield slices with their first row, sized by how long the last one took."""
         start, memory = 0, self._context.memory
-        rows_max, row_bytes = BATCH_ROWS_MAX, WORK_ROW_BYTES
-        if leaf.evaluator.by_line and rows.line is not None:
+        rows_max, row_bytes = SLICE_ROWS_MAX, WORK_ROW_BYTES
+        if self._leaf.evaluator.by_line and rows.line is not None:
             rows_max = parsed_rows_of(rows)
             row_bytes += PARSED_RATIO * PARSED_BYTES_MAX // rows_max
         while start < len(rows) and not self.is_over:
-            count = min(self._batch_rows, rows_max)
+            count = min(self._slice_rows, rows_max)
             end = start + count if len(rows) - start >= count * 3 // 2 else len(rows)
             self._context.checkpoint()
-            memory.set(id(tasks), (end - start) * row_bytes)
-            began_ns, batch = time.thread_time_ns(), rows.slice(start, end)
-            if len(tasks) == 1:
-                partials = [leaf.evaluator.map(batch)]
-            else:
-                assert self._shortcuts.of_parts is not None
-                partials = [*self._shortcuts.of_parts(batch, ends - start)]
-            for started, partial in zip(tasks, partials, strict=True):
-                started.partials.append(partial)
-            target_rows = (
-                len(batch) * BATCH_NS // max(time.thread_time_ns() - began_ns, 1)
-            )
-            # After a slow batch, shrink the next by at most half: part of the time is a
-            # fixed cost per batch, which a smaller batch does not save.
-            least = max(BATCH_ROWS_MIN, self._batch_rows // 2)
-            self._batch_rows = max(least, min(target_rows, BATCH_ROWS_MAX))
+            memory.set(id(rows), (end - start) * row_bytes)
+            began_ns = time.thread_time_ns()
+            yield start, rows.slice(start, end)
+            spent_ns = max(time.thread_time_ns() - began_ns, 1)
+            # After a slow slice, shrink the next by at most half: part of the time is a
+            # fixed cost, which a smaller slice does not save.
+            least = max(SLICE_ROWS_MIN, self._slice_rows // 2)
+            target = min((end - start) * SLICE_NS // spent_ns, SLICE_ROWS_MAX)
+            self._slice_rows = max(least, target)
             if (start := end) < len(rows):
-                self._after_batch()
-        memory.set(id(tasks), 0)
-        if leaf.stops_early and leaf.scan.newest_first:
-            # Among rows with equal timestamps, the last row must come first.
-            tasks[0].partials.reverse()
+                self._after_slice()
+        memory.set(id(rows), 0)
+
+
+def held_bytes_of(leaf: LeafScan, tasks: Tasks) -> int:
+    """Return about how much memory tasks take between two steps."""
+    size_bytes = 0
+    for task in tasks:
+        size_bytes += sum(map(leaf.evaluator.bytes_of, task.partials or ()))
+        size_bytes += task.fetched.size_bytes if task.fetched else 0
+        if not task.is_done and isinstance(task.fragment, ShapedRows | ReceivedRows):
+            size_bytes += task.fragment.batch.held_bytes
+    return size_bytes
+
+
+def _read_of(task: ScanTask) -> PackRead[SparseFile]:
+    """Return a read of a pack's columns, except for what an earlier step has left."""
+    if not isinstance(pack := task.pack, RowGroups):
+        return NO_READ
+    known = task.fetched or SparseFile([])
+    missing = [r for r in row_read(pack.rows, task.columns).ranges if not known.has(r)]
+    return PackRead(missing, lambda more: known.joined(cast("SparseFile", more)))
+
+
+def _decoded(
+    tasks: Tasks, fetched: dict[ScanTask, SparseFile], stats: ReadStats
+) -> Iterator[EntryBatch]:
+    """Yield each task's rows; consecutive packs are decoded together.
+
+    Raises: DataUnreadable, Unavailable.
+    """
+    for key, group in groupby(tasks, _decoding_key_of):
+        alike = [*group]
+        found = _scanned(alike, fetched) if key else [None] * len(alike)
+        for task, own in zip(alike, found, strict=True):
+            yield _rows_of(task, own, stats)
+
+
+def _decoding_key_of(task: ScanTask) -> Hashable:
+    columns = task.columns
+    return task.pack and (columns, columns.limit, id(columns.search))
+
+
+def _scanned(tasks: Tasks, fetched: dict[ScanTask, SparseFile]) -> Sequence[Scanned]:
+    packs = [cast("RowGroups", task.pack) for task in tasks]
+    parts = [FetchedRows(p.rows, fetched[t]) for p, t in zip(packs, tasks, strict=True)]
+    if len(tasks) == 1:
+        with packs[0].reader.errors_of(packs[0].ref):
+            return [*scanned(parts, tasks[0].columns)]
+    try:
+        return [*scanned(parts, tasks[0].columns)]
+    except CorruptData:  # decode them one by one, so that the error names its pack
+        return [each for task in tasks for each in _scanned([task], fetched)]
+
+
+def _rows_of(task: ScanTask, found: Scanned | None, stats: ReadStats) -> EntryBatch:
+    rows, pack = task.fragment, task.pack
+    if found:
+        stats.block_rows += found.rows
+        stats.block_bytes += found.line_bytes
+        stats.metadata_bytes += found.batch.total_metadata_bytes()
+        if isinstance(pack, RowGroups) and not task.fetched:  # else they are counted
+            stats.chunks_read += len(run_starts(pack.rows.stream))
+    if not isinstance(rows, ShapedRows):
+        return found.batch if found else rows.read(task.columns, stats)
+    batch = rows.with_fields(found.batch) if found else rows.batch
+    stats.block_rows += 0 if found else len(batch)
+    stats.rows_promoted += len(batch)
+    return batch
 
 
 def _decoded_bytes_of(task: ScanTask) -> int:
@@ -193,6 +249,8 @@ def _decoded_bytes_of(task: ScanTask) -> int:
     Only the lines of packs are copies, and of a search only the hits.
     """
     fragment = task.fragment
+    if task.access is AccessPath.TIMESTAMPS:
+        return 0
     has_text = isinstance(fragment, RowGroups) and task.access is AccessPath.LINES
     has_text &= not task.columns.search
     return DECODED_ROW_BYTES * fragment.rows_max + has_text * fragment.line_bytes_max

@@ -1,13 +1,13 @@
 """The threads and the admission of queries, shared fairly among tenants.
 
-Each tenant has four kinds of threads. Coordinators wait for the other three kinds,
-fetchers wait for the object store, callers wait for other processes, and runners only
-compute. No thread waits for its own kind, so a full pool cannot deadlock. Threads start
-when they are needed.
+Each tenant has three kinds of threads. Coordinators wait for the other two kinds and
+for the object store, callers wait for other processes, and runners only compute. No
+thread waits for its own kind, so a full pool cannot deadlock. Threads start when they
+are needed.
 
-Work for other processes uses the same runners and fetchers, which therefore must never
-wait for the query threads of another process. It has coordinators of its own, because
-those of our queries may all be waiting for the process that needs one.
+Work for other processes uses the same runners, which therefore must never wait for the
+query threads of another process. It has coordinators of its own, because those of our
+queries may all be waiting for the process that needs one.
 """
 
 import asyncio
@@ -27,7 +27,6 @@ from loki_py.base.runtime.scheduler import (
 from loki_py.base.system.resources import usable_cores
 from loki_py.querier.exec.division import Delegates
 from loki_py.querier.exec.leaf_run import Threads
-from loki_py.storage.fetch import REQUESTS_MAX
 
 T = TypeVar("T")
 
@@ -67,7 +66,6 @@ class QueryExecutor:
         self._runners_count = threads_count or usable_cores()
         self._coordinators = _pool("leaf", max(LEAVES_MIN, 2 * concurrent_max))
         self._serving = _pool("served", LEAVES_MIN)
-        self._fetchers = _pool("fetch", REQUESTS_MAX)
         self._callers = _pool("call", max(CALLS_MIN, self._runners_count))
         self._runners = _pool("querier", self._runners_count, SPARE_RUNNERS)
         self.slots = slots or FairSemaphore(
@@ -87,13 +85,10 @@ class QueryExecutor:
                 yield
 
     def threads_of(self, tenant: str) -> Threads:
-        pools = self._fetchers, self._callers, self._runners
-        fetchers, callers, runners = (pool.of(tenant) for pool in pools)
         run_if_free = partial(self._runners.run_if_free, tenant)
         return Threads(
-            fetchers,
-            callers,
-            runners,
+            self._callers.of(tenant),
+            self._runners.of(tenant),
             self._runners_count,
             run_if_free,
             self._delegates,
@@ -126,7 +121,7 @@ class QueryExecutor:
     def close(self) -> None:
         """Wait for running work; queries that need more threads then fail."""
         coordinators = self._coordinators, self._serving
-        for pool in (*coordinators, self._fetchers, self._callers, self._runners):
+        for pool in (*coordinators, self._callers, self._runners):
             pool.close()
 
 

@@ -11,7 +11,6 @@ quota of its own, beside that of its tenant's queries.
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
-from functools import partial
 from typing import Any, TypeVar
 
 from loki_py.base.runtime.scheduler import FairSemaphore
@@ -27,11 +26,11 @@ from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.exec.leaf_run import LeafRun
 from loki_py.querier.memory import QueryMemory, Reservation
-from loki_py.querier.plan.planner import LeafScan, Planner
-from loki_py.querier.plan.tasks import TenantFragments
+from loki_py.querier.plan.pack_caches import PackCaches
+from loki_py.querier.plan.planner import plan_of
+from loki_py.querier.plan.tasks import LeafScan, TenantFragments
 from loki_py.querier.result_cache import ResultCache
 from loki_py.querier.sources.catalog import Sources
-from loki_py.querier.sources.pack_readers import PackCaches, SidecarReader
 from loki_py.scan.duplicates import DuplicateFilter
 from loki_py.scan.spec import ReadStats
 from loki_py.wire.messages import PacksRequest
@@ -56,7 +55,7 @@ class ServedLeaves:
         results: ResultCache | None = None,
         caches: PackCaches | None = None,
     ) -> None:
-        self._sidecars = partial(SidecarReader, caches or PackCaches())
+        self._caches = caches or PackCaches()
         self._executor = executor
         self._memory = memory
         self._results = results or ResultCache()
@@ -81,7 +80,7 @@ class ServedLeaves:
         found = TenantFragments(
             [*scoped.fragments.values()],
             restrictions=scoped.restrictions,
-            sidecars=self._sidecars,
+            caches=self._caches,
         )
         return await self.evaluate(tenant, found, spec, take, scoped.duplicates)
 
@@ -107,8 +106,7 @@ class ServedLeaves:
             samples = _Samples(context.memory, leaf.evaluator.bytes_of)
             add = None if isinstance(plan, LogPlan) else samples.add
             run = LeafRun(leaf, context, threads, add)
-            planner = Planner(leaf, found, run.stats, duplicates)
-            run.scan([planner], planner.unopened(planner.packs))
+            run.scan([plan_of(leaf, found, run.stats, duplicates)])
             # Send only now: a scan that runs out of memory starts again.
             if isinstance(plan, LogPlan):
                 for rows in plan.leaf.evaluator.collected():

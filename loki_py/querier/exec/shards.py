@@ -6,7 +6,8 @@ fails or lacks the memory, its shard is scanned here too.
 
 import asyncio
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from typing import cast
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.cluster.replicas.partials import decoded_partials, leaf_desc_of
@@ -14,7 +15,8 @@ from loki_py.cluster.replicas.remote_fragments import Peer
 from loki_py.cluster.replicas.source import Suspects
 from loki_py.errors import CorruptData, LimitExceeded, Unavailable
 from loki_py.querier.exec.leaf_run import LeafRun
-from loki_py.querier.plan.planner import Planner
+from loki_py.querier.plan.pack_fragments import PackFragment
+from loki_py.querier.plan.planner import Plan
 from loki_py.querier.plan.shards import shards_of
 from loki_py.scan.spec import ReadStats
 from loki_py.wire.messages import PLANS, PacksRequest
@@ -34,7 +36,7 @@ class QueryShards:
     clock: Clock
     _suspects: Suspects = field(default_factory=Suspects)
 
-    def scanner(self) -> Callable[[LeafRun, Planner], None]:
+    def scanner(self) -> Callable[[LeafRun, Plan], None]:
         """Return a function that scans a leaf together with the current peers.
 
         Must be called on the event loop.
@@ -44,22 +46,21 @@ class QueryShards:
             p.instance_id: p for p in self.peers() if p.instance_id not in suspects
         }
         loop = asyncio.get_running_loop()
-        return lambda run, planner: self._scan(run, planner, peers, loop)
+        return lambda run, plan: self._scan(run, plan, peers, loop)
 
     def _scan(
         self,
         run: LeafRun,
-        planner: Planner,
+        plan: Plan,
         peers: dict[str, Peer],
         loop: asyncio.AbstractEventLoop,
     ) -> None:
         tenant, limits = run.context.tenant, run.context.limits
         assert limits is not None
         assert run.leaf.spec is not None
-        is_large = sum(p.line_bytes for p in planner.packs) > limits.shard_bytes_max
-        independent = list(
-            filter(planner.is_independent, planner.packs if is_large else ())
-        )
+        every = {cast("PackFragment", task.fragment): task for task in plan.packs}
+        is_large = sum(pack.line_bytes for pack in every) > limits.shard_bytes_max
+        independent = [p for p, t in every.items() if is_large and plan.can_share(t)]
         shards = shards_of(
             independent,
             own_id=self.own_id,
@@ -70,13 +71,13 @@ class QueryShards:
         query, calls = leaf_desc_of(run.leaf.spec), {}
         for name, packs in shards.items():
             keys = sorted(pack.origin for pack in packs)
-            request = PacksRequest(tenant, keys, query, planner.restrictions, PLANS)
+            request = PacksRequest(tenant, keys, query, plan.restrictions, PLANS)
             call = _fetch_shard(peers[name], request, run)
             calls[name] = asyncio.run_coroutine_threadsafe(call, loop)
         delegated = {pack for packs in shards.values() for pack in packs}
         try:
-            own = [pack for pack in planner.packs if pack not in delegated]
-            run.scan([planner], planner.unopened(own))
+            own = [task for task in plan.packs if task.fragment not in delegated]
+            run.scan([replace(plan, packs=own)])
             for name, packs in shards.items():
                 stats = ReadStats(shards=1)
                 try:
@@ -87,10 +88,12 @@ class QueryShards:
                     # plans.
                     now_ns = self.clock.monotonic_ns()
                     loop.call_soon_threadsafe(self._suspects.add, name, now_ns)
-                    run.scan([], planner.unopened(run.leaf.sorted_packs(packs)))
+                    own = [task for task in plan.packs if task.fragment in packs]
+                    run.scan([replace(plan, flushes=(), recent=(), packs=own)])
                 else:
                     task = f"remote querier {name} packs={len(packs)}"
-                    run.add(task, partials, stats)
+                    run.count(stats)
+                    run.add(task, partials)
                     del calls[name]
                     run.context.memory.set((id(run), name), 0)
         finally:

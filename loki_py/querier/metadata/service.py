@@ -33,7 +33,7 @@ from loki_py.querier.metadata.volume import (
     grouping_of,
     series_volumes,
 )
-from loki_py.querier.plan.planner import LeafScan
+from loki_py.querier.plan.tasks import LeafScan
 from loki_py.querier.requests import (
     MetadataRequest,
     QueryCost,

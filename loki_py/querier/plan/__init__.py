@@ -1,7 +1,8 @@
-"""Turn fragments into scan tasks: decide what is read, and how.
+"""The plan of a leaf: a list of steps, which narrow fragments down to what is read.
 
-Pure, apart from the reader and the cache that are passed in. Reading order: `tasks`,
-`pack_fragments`, `fetched_packs`, `shaped_rows`, `planner`; its steps `tombstones`,
-`replicas`, `hot_flushes`, `rollups`, `shapes`, `portions`, `sampling`, `shards` and
-`coalesce`; `explain`.
+Reading order: `planner` has the list; `tasks` and `step` are its vocabulary. Then the
+steps: `replicas`, `hot_tier`, `tombstones`, `footers`, `rollups`, `prune`, `split` with
+`sampling`, `cached`, `coalesce`, `peers`, `shapes` and `metadata_filter`. They use
+`pack_fragments`, `pack_caches` and `row_filters`. `leading` and `shards` choose which
+packs are planned next, and where. `explain` describes a plan that has run.
 """

@@ -1,11 +1,12 @@
-"""The planning step that joins small tasks, because each has a fixed cost."""
+"""The step that joins the small tasks of ingesters, because each has a fixed cost."""
 
-from collections.abc import Hashable, Iterator, Sequence
-from dataclasses import replace
+from collections.abc import Hashable, Iterator
 
 from loki_py.cluster.peer_fragments import PeerFragment
-from loki_py.querier.plan.tasks import AccessPath, ScanTask
+from loki_py.querier.plan.step import Step, Tasks, Thread
+from loki_py.querier.plan.tasks import AccessPath, LeafScan, ScanTask
 from loki_py.scan.fragments import FragmentGroup
+from loki_py.scan.spec import ReadStats
 
 LOCAL_ROWS = 50_000
 """Local tasks that read lines are joined up to about this many rows."""
@@ -19,43 +20,50 @@ REMOTE_ROWS = 1_500_000
 soon."""
 
 
-def coalesced(tasks: Sequence[ScanTask], *, stops_early: bool) -> list[ScanTask]:
-    """Return the same work in fewer tasks.
+class Coalesce(Step[None]):
+    """Gives every REMOTE task a `FragmentGroup`, even for a single fragment.
 
-    Every returned REMOTE task has a `FragmentGroup`, even for a single fragment. REMOTE
-    tasks are joined even if the scan may stop early, because the other process reads a
+    Those are joined even if the scan may stop early, because the other process reads a
     group with several threads and stops early by itself.
     """
-    found: list[ScanTask] = []
-    alike: dict[Hashable, list[ScanTask]] = {}
-    for task in tasks:
-        fragment = task.fragment
-        is_plain = fragment.is_local and not (task.has_filters or task.cache_key)
-        if task.access is AccessPath.REMOTE:
-            assert isinstance(fragment, PeerFragment)
-            alike.setdefault(fragment.call_key, []).append(task)
-        elif task.access is AccessPath.LINES and is_plain and not stops_early:
-            alike.setdefault(id(fragment.streams), []).append(task)
-        else:
-            found.append(task)
-    for first, *others in alike.values():
-        is_remote = first.access is AccessPath.REMOTE
-        rows_max = SEARCHED_ROWS if first.columns.search else LOCAL_ROWS
-        for group in _groups([first, *others], REMOTE_ROWS if is_remote else rows_max):
-            members = FragmentGroup([task.fragment for task in group])
-            is_group = is_remote or len(group) > 1
-            found.append(replace(group[0], fragment=members) if is_group else group[0])
-    return found
+
+    name = "coalesce"
+    thread = Thread.COORDINATOR
+
+    def __init__(self, leaf: LeafScan) -> None:
+        self._stops_early = leaf.stops_early
+
+    def takes(self, task: ScanTask) -> bool:
+        if task.access is not AccessPath.LINES or self._stops_early:
+            return task.access is AccessPath.REMOTE
+        return task.fragment.is_local and not (task.has_filters or task.cache_key)
+
+    def apply(self, tasks: Tasks, _: object, _stats: ReadStats) -> list[Tasks]:
+        alike: dict[Hashable, list[ScanTask]] = {}
+        for task in tasks:
+            rows = task.fragment
+            key = rows.call_key if isinstance(rows, PeerFragment) else id(rows.streams)
+            alike.setdefault(key, []).append(task)
+        joined: dict[ScanTask, Tasks] = {}
+        for first, *others in (g for each in alike.values() for g in _groups(each)):
+            members = FragmentGroup([task.fragment for task in (first, *others)])
+            is_group = others or first.access is AccessPath.REMOTE
+            joined[first] = [first.of(members) if is_group else first]
+        return [joined.get(task, ()) for task in tasks]
 
 
-def _groups(tasks: Sequence[ScanTask], rows_max: int) -> Iterator[list[ScanTask]]:
+def _groups(tasks: Tasks) -> Iterator[list[ScanTask]]:
     """Yield consecutive tasks in groups with about equal numbers of rows."""
+    is_remote = tasks[0].access is AccessPath.REMOTE
+    rows_max = SEARCHED_ROWS if tasks[0].columns.search else LOCAL_ROWS
     total = sum(task.fragment.rows_max for task in tasks)
-    most = total / max(-(-total // rows_max), 1)
+    most = total / max(-(-total // (REMOTE_ROWS if is_remote else rows_max)), 1)
     group: list[ScanTask] = []
     rows = 0
     for task in tasks:
-        if group and rows + task.fragment.rows_max / 2 > most:
+        # A peer can read the packs of a flush only if one call has all its fragments.
+        continues = is_remote and group and task.origin == group[-1].origin
+        if group and not continues and rows + task.fragment.rows_max / 2 > most:
             yield group
             group, rows = [], 0
         group.append(task)

@@ -1,4 +1,4 @@
-"""The planning step that drops chunks of packs which another replica has flushed too.
+"""Drop the chunks of packs which another replica has flushed too.
 
 Range digests (`chunks/pack/digests.py`) are summed by writer, stream and time slice. If
 two writers have the same sum, they have the same entries in that stream and slice, no
@@ -18,9 +18,16 @@ from loki_py.model.batch import Rows
 from loki_py.model.object_keys import parts_of_key
 from loki_py.model.runs import run_starts
 from loki_py.model.stream_list import StreamList
+from loki_py.querier.plan.footers import Footers
 from loki_py.querier.plan.pack_fragments import PackFragment
+from loki_py.querier.plan.tasks import LeafScan
 from loki_py.scan.overlaps import overlap_in_time
 from loki_py.scan.spec import ReadStats
+
+COMPARED_MAX = 1_024
+COMPARED_EARLY_MAX = 64
+"""Maximum number of packs whose range digests a scan compares, because that takes their
+footers. The lower value applies if the scan may stop early."""
 
 _Fingerprints = npt.NDArray[np.uint64]
 
@@ -29,14 +36,17 @@ _SLICE_ZERO = 1 << (_SLICE_BITS - 1)
 
 
 def without_copies(
-    packs: Sequence[PackFragment], stats: ReadStats, *, compared_max: int
+    leaf: LeafScan, packs: Sequence[PackFragment], stats: ReadStats
 ) -> list[PackFragment]:
-    """Return the packs without the chunks that other writers' packs make redundant.
+    """Return the packs in the scan's order, without chunks that others make redundant.
 
-    Args:
-        compared_max: at most this many overlapping packs are compared, because that
-            requires their footers.
+    This compares all packs of a scan, so it precedes the steps, which see only a batch.
+
+    Raises: Unavailable.
     """
+    sign = -1 if leaf.scan.newest_first else 1
+    packs = sorted(packs, key=lambda p: (leaf.bound_of(p), sign * p.ref.flushed_ns))
+    compared_max = COMPARED_EARLY_MAX if leaf.stops_early else COMPARED_MAX
     if len(packs) < 2:
         return list(packs)
     overlaps = overlap_in_time(packs, [pack.family for pack in packs])
@@ -46,11 +56,11 @@ def without_copies(
     if not some:
         return list(packs)
     fingerprints = StreamList.of(some[0].streams).fingerprints
-    found = some[0].scan.reader.digests([pack.ref for pack in some], stats)
+    footers = Footers().footers_of(some[0].reader, [pack.ref for pack in some], stats)
     digests = {
-        pack: _of_scan(own, pack, fingerprints)
-        for pack, own in zip(some, found, strict=True)
-        if own is not None
+        pack: _of_scan(footer.digests, pack, fingerprints)
+        for pack, footer in zip(some, footers, strict=True)
+        if footer and footer.digests is not None  # damage is reported if it is read
     }
     left: dict[PackFragment, PackFragment | None] = {}
     if any(own.size for own in digests.values()):

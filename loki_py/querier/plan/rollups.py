@@ -1,97 +1,86 @@
-"""The planning step that aggregates packs from their rollups, several at a time.
-
-Rollups also show which rows have a level, so that a filter can skip the others.
-"""
+"""The step that aggregates packs from their rollups, and leaves the other rows."""
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from functools import partial
-from typing import TypeVar, cast
+from typing import cast
 
-from loki_py.chunks.pack.rollup_reader import (
-    PackRollups,
-    blocks_for,
-    counted,
-    level_blocks_for,
-    passing,
-)
-from loki_py.chunks.pack.selection import PackSelection
-from loki_py.querier.plan.hot_flushes import HotFlush
-from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups
-from loki_py.querier.plan.tasks import AccessPath, ScanTask
-from loki_py.scan.evaluators import RollupEvaluator
+from loki_py.chunks.pack.byte_ranges import PackRead
+from loki_py.chunks.pack.rollup_reader import PackRollups, blocks_for, counted
+from loki_py.chunks.pack.rollups import decoded_blocks
+from loki_py.querier.plan.pack_caches import BlockReads
+from loki_py.querier.plan.pack_fragments import PackFragment
+from loki_py.querier.plan.row_filters import RowFilters, filtered_runs
+from loki_py.querier.plan.step import Step, Tasks
+from loki_py.querier.plan.tasks import AccessPath, LeafScan, ScanTask
 from loki_py.scan.fragments import FragmentGroup
-from loki_py.scan.prefilter import RowFilter
 from loki_py.scan.spec import ReadStats
 
-PACKS_MAX, ROWS_MAX = 16, 1 << 18
-"""Maximum numbers of packs and rows that are aggregated together. The row limit bounds
-the memory for rollups."""
+ROWS_MAX = 1 << 18
+"""Packs are aggregated together up to this many rows, which bounds the memory."""
 
 
-P = TypeVar("P", PackFragment, HotFlush)
+class Rollups(Step[PackRollups]):
+    """Gives the first task of a batch one partial result for all of its packs."""
 
+    name = "rollups"
 
-def counted_together(packs: Sequence[P]) -> Iterator[list[P]]:
-    """Yield consecutive packs in groups, limited by PACKS_MAX and ROWS_MAX."""
-    group: list[P] = []
-    rows = weight = 0
-    for pack in packs:
-        rows, weight = rows + pack.rows_max, weight + pack.weight
-        if group and (weight > PACKS_MAX or rows > ROWS_MAX):
-            yield group
-            group, rows, weight = [], pack.rows_max, pack.weight
-        group.append(pack)
-    if group:
-        yield group
+    def __init__(self, leaf: LeafScan, filters: RowFilters) -> None:
+        self._evaluator = leaf.evaluator.shortcuts.from_rollups
+        self._filters = filters
+        self._blocks = BlockReads(decoded_blocks)
 
+    def takes(self, task: ScanTask) -> bool:
+        return bool(self._evaluator) and isinstance(task.fragment, PackFragment)
 
-def rolled_up(
-    tasks: Sequence[ScanTask], evaluator: RollupEvaluator[object], stats: ReadStats
-) -> tuple[list[ScanTask], list[RowGroups]]:
-    """Return a task for the rows that rollups cover, if any, and the remaining rows.
+    def share_of(self, task: ScanTask) -> float:
+        return task.fragment.rows_max / ROWS_MAX
 
-    Args:
-        tasks: each for a whole `PackFragment`, all of the same scan.
+    def reads_of(self, tasks: Tasks) -> list[PackRead[PackRollups]]:
+        assert self._evaluator is not None
+        packs = [cast("PackFragment", task.fragment) for task in tasks]
+        chunks = [pack.chunks() for pack in packs]
+        wanted = zip(packs, chunks, blocks_for(chunks, self._evaluator), strict=True)
+        return [
+            self._blocks.read_of(
+                pack.reader.caches.rollups, pack.origin, own.footer, blocks
+            ).then(partial(PackRollups, own))
+            for pack, own, blocks in wanted
+        ]
 
-    Raises: DataUnreadable, Unavailable.
-    """
-    if not tasks:
-        return [], []
-    packs = [cast("PackFragment", task.fragment) for task in tasks]
-    reader, refs = packs[0].scan.reader, [pack.ref for pack in packs]
-    chunks = [*map(PackFragment.chunks_in, packs, reader.footers(refs, stats))]
-    blocks = blocks_for(chunks, evaluator)
-    tables = reader.rollups([*zip(refs, blocks, strict=True)], stats)
-    found, left = {}, []
-    for at, task in enumerate(tasks):
-        if not tables[at]:
-            left.append(packs[at].with_rows(chunks[at].selection))
-            continue
-        is_filtered = task.tombstones or task.duplicates
-        exclude = task.filtered if is_filtered else None
-        found[packs[at]] = PackRollups(chunks[at], tables[at], exclude)
-    if not found:
-        return [], left
-    rollups, rest = counted([*found.values()], evaluator)
-    pairs = zip(found, rest, strict=True)
-    left += [pack.with_rows(rows) for pack, rows in pairs if rows]
-    if not len(rollups):
-        return [], left
-    stats.rows_summed += int(rollups.entries.sum())
-    streams, relabel = packs[0].streams, tasks[0].relabel
-    shown = relabel(streams) if relabel else streams
-    fragment = FragmentGroup([*found]) if len(found) > 1 else next(iter(found))
-    mapped = partial(evaluator.map_rollups, shown, rollups)
-    return [ScanTask(fragment, AccessPath.ROLLUP, partial=mapped)], left
+    def apply(
+        self, tasks: Tasks, found: Sequence[PackRollups], stats: ReadStats
+    ) -> Iterator[Tasks]:
+        assert self._evaluator is not None
+        covered = {
+            task: self._without_filtered(task, own)
+            for task, own in zip(tasks, found, strict=True)
+            if own.tables
+        }
+        if not covered:
+            yield from ([task] for task in tasks)
+            return
+        rollups, rests = counted([*covered.values()], self._evaluator)
+        rest_of = dict(zip(covered, rests, strict=True))
+        packs = [task.fragment for task in covered]
+        stats.rows_summed += int(rollups.entries.sum())
+        done = []
+        if len(rollups):
+            streams, relabel = packs[0].streams, self._filters.relabel
+            shown = relabel(streams) if relabel else streams
+            whole = tasks[0].of(FragmentGroup(packs) if packs[1:] else packs[0])
+            result = self._evaluator.map_rollups(shown, rollups)
+            done = [whole.done(AccessPath.ROLLUP, result)]
+        for task in tasks:
+            left = [task]
+            if task in rest_of:
+                pack, rest = cast("PackFragment", task.fragment), rest_of[task]
+                left = [replace(task, fragment=pack.with_rows(rest))] if rest else []
+            yield done + left
+            done = []
 
-
-def with_levels(
-    groups: RowGroups, levels: RowFilter, stats: ReadStats
-) -> PackSelection:
-    """Return the rows that may pass a filter on levels.
-
-    Raises: DataUnreadable, Unavailable.
-    """
-    blocks = level_blocks_for(groups.rows)
-    [tables] = groups.reader.rollups([(groups.ref, blocks)], stats)
-    return passing(groups.rows, tables, levels)
+    def _without_filtered(self, task: ScanTask, found: PackRollups) -> PackRollups:
+        task = self._filters.added_to(task)
+        if task.tombstones or task.duplicates:
+            return found._replace(exclude=partial(filtered_runs, task))
+        return found

@@ -1,26 +1,70 @@
-"""The planner's input and output: a tenant's fragments, and scan tasks."""
+"""The plain data of a plan: a leaf, a tenant's fragments, and scan tasks."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
+from typing import Any, NamedTuple, Protocol
 
-import numpy as np
-import numpy.typing as npt
-
-from loki_py.chunks.pack.byte_ranges import ByteRange
+from loki_py.chunks.pack.byte_ranges import ByteRange, SparseFile
+from loki_py.chunks.pack.footer import ShapeBlockRef
+from loki_py.logql.query_spec import LeafSpec
 from loki_py.model.label_policy import Restrictions
 from loki_py.model.labels import LabelSet
-from loki_py.model.runs import StreamRuns
 from loki_py.model.tombstones import NO_TOMBSTONES, StreamTombstones, Tombstones
-from loki_py.querier.plan.hot_flushes import Sidecars
-from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups
-from loki_py.querier.plan.shaped_rows import ShapedRows
-from loki_py.querier.plan.shapes import Decision, Outcome
+from loki_py.querier.plan.pack_caches import PackCaches
+from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups, ShapedRows
+from loki_py.querier.plan.sampling import Sampling
 from loki_py.scan.duplicates import DuplicateFilter
+from loki_py.scan.evaluators import EarlyStop, Evaluator
 from loki_py.scan.fragments import Fragment
-from loki_py.scan.spec import Columns, ReadStats
+from loki_py.scan.spec import Columns, ReadStats, Scan
 
 Relabel = Callable[[Sequence[LabelSet]], Sequence[LabelSet]]
+
+
+class LeafCache(Protocol):
+    """The cached partial results of one leaf; see `querier/result_cache.py`."""
+
+    def key_of(self, fragment_key: str) -> bytes: ...
+
+    def find(
+        self, fragments: dict[bytes, Fragment], stats: ReadStats
+    ) -> Mapping[bytes, object]:
+        """Return the partial results that are cached under the keys. Blocking."""
+        ...
+
+    def store(
+        self, task: "ScanTask", partials: Sequence[Any], stats: ReadStats
+    ) -> None:
+        """Cache the partial results of a task whose rows were all evaluated."""
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class LeafScan:
+    """A leaf of the logical plan, and the optimisations that apply to it.
+
+    Attributes:
+        early_stop: None if all entries must be read.
+        spec: lets other processes plan the same leaf; None if they cannot.
+        sampling: None if all entries are wanted. It does not apply to rows whose
+            shapes replace their lines.
+    """
+
+    scan: Scan
+    evaluator: Evaluator[Any]
+    early_stop: EarlyStop | None = None
+    spec: LeafSpec | None = None
+    cache: LeafCache | None = None
+    sampling: Sampling | None = None
+
+    @property
+    def stops_early(self) -> bool:
+        return self.early_stop is not None
+
+    def bound_of(self, fragment: Fragment) -> int:
+        """Return the sort key of a fragment: its newest or oldest timestamp."""
+        return -fragment.max_ns if self.scan.newest_first else fragment.min_ns
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +79,7 @@ class TenantFragments:
         relabel: returns the label sets as a query over several tenants shows them.
         restrictions: the caller's; the fragments have only the streams that satisfy
             them.
-        sidecars: makes a reader for those of the hot tier.
+        caches: for the hot tier's copies of packs; without them, these are not used.
     """
 
     recent: Sequence[Fragment] = ()
@@ -44,7 +88,7 @@ class TenantFragments:
     live_from_ns: int | None = None
     relabel: Relabel | None = None
     restrictions: Restrictions = ()
-    sidecars: Callable[[], Sidecars] | None = None
+    caches: PackCaches | None = None
 
 
 class AccessPath(StrEnum):
@@ -66,56 +110,77 @@ class AccessPath(StrEnum):
     """From the process that has the rows."""
 
 
-@dataclass(frozen=True, slots=True, eq=False)
-class ScanTask:
-    """A fragment, and how it becomes a partial result.
+class Rank(NamedTuple):
+    """The place of an ingester's fragment in the scan; it orders equal timestamps.
 
     Attributes:
+        bound: its `LeafScan.bound_of`, which its parts keep; None if they need not.
+        number: its position among the ingesters' fragments.
+    """
+
+    bound: int | None
+    number: int
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class ScanTask:
+    """A fragment, and what the steps have found out about it so far.
+
+    Attributes:
+        origin: for the duplicate filter; see `Fragment.origin`.
+        rank: None for the packs of the object store.
         columns: the columns to read; the filters below may need more columns than the
             scan does.
         duplicates: drops the rows that other tasks have too.
         tombstones: drops the deleted and expired rows.
         relabel: see `TenantFragments`.
-        cache_key: the key of the partial result in the cache; b"" if it is not cached.
-        partial: returns the partial result, if no rows need to be read.
-        rank: the place of an ingester's fragment among those of the scan. It orders
-            entries with equal timestamps.
+        shapes: the block that has the shapes of the rows, until it has been used.
+        cache_key: the key under which the partial results are to be cached, or b"".
+            Tasks that are made from this one share it.
+        source: tells a worker's caller which of its tasks this one was made from.
+        ranges, fetched: what has been fetched of a pack's rows, and these bytes.
+        partials: the partial results; None until the task is done.
+        rows_evaluated: how many rows went into them.
     """
 
     fragment: Fragment
-    access: AccessPath
+    origin: str = ""
+    rank: Rank | None = None
+    access: AccessPath = AccessPath.LINES
     columns: Columns = field(default_factory=Columns)
     duplicates: DuplicateFilter | None = None
     tombstones: StreamTombstones | None = None
     relabel: Relabel | None = None
+    shapes: ShapeBlockRef | None = None
     cache_key: bytes = b""
-    partial: Callable[[], object] | None = None
-    rank: int | None = None
+    source: int = 0
+    ranges: Sequence[ByteRange] = ()
+    fetched: SparseFile | None = None
+    partials: Sequence[object] | None = None
+    rows_evaluated: int = 0
+
+    @property
+    def is_done(self) -> bool:
+        return self.partials is not None
 
     @property
     def has_filters(self) -> bool:
         return bool(self.duplicates or self.tombstones or self.relabel)
 
-    def with_result(self, result: object) -> "ScanTask":
-        return replace(self, partial=lambda: result)
-
-    def filtered(self, runs: StreamRuns) -> npt.NDArray[np.bool_]:
-        """Mark the runs whose rows must pass the tombstones or the duplicate filter."""
-        found = np.zeros(len(runs.stream), np.bool_)
-        if self.tombstones:
-            found |= self.tombstones.touched(runs)
-        if self.duplicates:
-            found |= self.duplicates.overlaps.touched(self.fragment.streams, runs)
-        return found
-
     @property
-    def ranges(self) -> Sequence[ByteRange]:
-        """The byte ranges of a pack that are fetched first, one request per range."""
+    def pack(self) -> PackFragment | RowGroups | None:
+        """The part of a pack whose bytes the task needs, if any."""
         rows = self.fragment
-        groups = rows.exact if isinstance(rows, ShapedRows) else rows
-        if self.partial is None and isinstance(groups, RowGroups):
-            return groups.first_read(self.columns).ranges
-        return ()
+        if isinstance(rows, ShapedRows):
+            return rows.exact
+        return rows if isinstance(rows, PackFragment | RowGroups) else None
+
+    def of(self, fragment: Fragment) -> "ScanTask":
+        """Return the same task for some of its rows."""
+        return replace(self, fragment=fragment)
+
+    def done(self, access: AccessPath, *partials: object) -> "ScanTask":
+        return replace(self, access=access, partials=partials)
 
     def __str__(self) -> str:
         rows = self.fragment
@@ -124,54 +189,3 @@ class ScanTask:
             words.append(f"ranges={len(ranges)} bytes={sum(n for _, n in ranges)}")
         marks = {"dedup": self.duplicates, "tombstones": self.tombstones}
         return " ".join([*words, *(name for name, used in marks.items() if used)])
-
-
-@dataclass(frozen=True, slots=True, eq=False)
-class UnsplitRows:
-    """Row groups of a scan that may stop early; split into tasks on demand.
-
-    Attributes:
-        split: given n, returns tasks for about the first n rows, and the rest unsplit.
-        rows_min: the fewest rows to split off; 0 if nothing was split off before.
-    """
-
-    fragment: RowGroups
-    split: "Callable[[int, ReadStats], Planned]"
-    rows_min: int = 0
-    rank = None
-
-
-@dataclass(frozen=True, slots=True, eq=False)
-class UnopenedPacks:
-    """Rows of neighbouring packs, which are planned only when the scan gets near them.
-
-    Attributes:
-        fragment: the first pack in the scan's order.
-        tasks: fetches their footers, filters and rollups, and returns their tasks.
-            Rows that need further requests are returned as `UnopenedPacks`. Blocking.
-        count: the number of packs, weighted; see `PackFragment.weight`.
-        rank: at most that of their tasks, if they are in the hot tier.
-    """
-
-    fragment: Fragment
-    tasks: "Callable[[ReadStats], Planned]"
-    count: int = 1
-    rank: int | None = None
-
-
-Queued = ScanTask | UnsplitRows | UnopenedPacks
-
-
-@dataclass(frozen=True, slots=True, eq=False)
-class UndecidedRows:
-    """Rows whose tasks depend on their shapes; any process may run the decision."""
-
-    decision: Decision
-    tasks_of: Callable[[Outcome, ReadStats], Sequence[Queued]]
-
-    def tasks(self, stats: ReadStats) -> Sequence[Queued]:
-        """Run the decision on this thread."""
-        return self.tasks_of(self.decision.run(stats), stats)
-
-
-Planned = Sequence[Queued | UndecidedRows]

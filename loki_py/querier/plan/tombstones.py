@@ -1,17 +1,20 @@
-"""The planning step for deleted and expired entries.
+"""The step for deleted and expired entries.
 
 Chunks that tombstones cover completely are dropped. Partly covered tasks read their
 rows and filter them; they read all columns if a delete request has a predicate.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
 import numpy as np
 
 from loki_py.model.stream_list import StreamList
 from loki_py.model.tombstones import StreamTombstones, Tombstones
+from loki_py.querier.plan.footers import Footers, share_of_pack
 from loki_py.querier.plan.pack_fragments import PackFragment
-from loki_py.querier.plan.tasks import TenantFragments
+from loki_py.querier.plan.step import Step, Tasks, Thread
+from loki_py.querier.plan.tasks import ScanTask, TenantFragments
 from loki_py.scan.fragments import Fragment
 from loki_py.scan.spec import TIMES_ONLY, Columns, ReadStats
 from loki_py.scan.stream_numbers import StreamNumbers
@@ -60,6 +63,25 @@ class TombstoneFilter:
         return columns.whole() if has_predicate else columns
 
 
+class DropDeleted(Step[None]):
+    name = "tombstones"
+    thread = Thread.COORDINATOR
+
+    def __init__(self, tombstones: TombstoneFilter) -> None:
+        self._filter = tombstones
+
+    def takes(self, _: ScanTask) -> bool:
+        return bool(self._filter.tombstones)
+
+    def share_of(self, task: ScanTask) -> float:
+        return share_of_pack(task)
+
+    def apply(self, tasks: Tasks, _: object, stats: ReadStats) -> Iterator[Tasks]:
+        for task in tasks:
+            live = self._filter.live(task.fragment, stats)
+            yield [task.of(live)] if live else []
+
+
 def live_streams(found: TenantFragments) -> StreamList:
     """Return the streams that have entries which no tombstone hides.
 
@@ -81,10 +103,13 @@ def live_streams(found: TenantFragments) -> StreamList:
     def is_open(part: Fragment) -> bool:
         return not is_live[numbers.of(part.streams, part.runs.stream)].all()
 
+    footers = Footers()
     for fragment, matched in doubtful:
         parts: Sequence[Fragment] = [fragment]
         if isinstance(fragment, PackFragment) and is_open(fragment):
-            parts = fragment.row_groups(stats).split(CHECKED_LINE_BYTES)
+            footer = footers.footer_of(fragment.reader, fragment.ref)
+            rows = replace(fragment, footer=footer).chunks().selection
+            parts = [*map(fragment.with_rows, rows.split(CHECKED_LINE_BYTES))]
         for part in filter(is_open, parts):
             batch = part.read(tombstones.columns_for(TIMES_ONLY), stats)
             is_live[numbers.of(batch.streams, batch.stream[matched.live(batch)])] = True

@@ -24,7 +24,6 @@ from loki_py.model.stream_list import StreamList
 from loki_py.model.tombstones import FOR_EVER, NO_TOMBSTONES, Tombstones
 from loki_py.querier.plan.tasks import TenantFragments
 from loki_py.querier.plan.tombstones import live_streams
-from loki_py.querier.sources.pack_readers import SidecarReader
 from loki_py.querier.sources.packs import StoreReader
 from loki_py.scan.spec import NOTHING_SKIPPED, TIMES_ONLY, Scan, Skipped
 from loki_py.scan.stream_numbers import distinct_streams
@@ -177,7 +176,7 @@ class Sources:
             )
         packs = stored.fragments
         return Selected(
-            [replace(live, recent=recent, packs=packs, sidecars=self._sidecars)],
+            [replace(live, recent=recent, packs=packs, caches=self.store.caches)],
             sum(each.chunks_matched for each in selections) + stored.chunks_matched,
             max(streams, stored.streams_matched),
             stored.line_bytes,
@@ -204,9 +203,6 @@ class Sources:
             if not is_last:
                 self.store.index.refresh_listing()
         raise PackGone(f"one of {len(keys)} packs is not in the index")
-
-    def _sidecars(self) -> SidecarReader:
-        return SidecarReader(self.store.caches)
 
     async def _live(self, tenant: str, scan: Scan) -> tuple[TenantFragments, Scan]:
         """Return what hides entries, and the scan of only what may be visible."""

@@ -4,38 +4,40 @@ Owns the request threads; `close` waits for running requests.
 """
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Executor
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
+
+import pyarrow as pa
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.scheduler import TENANTS_AT_ONCE, FairThreadPool
 from loki_py.base.runtime.threads import ThreadPool
-from loki_py.chunks.pack.reader import Pack
-from loki_py.errors import DataUnreadable
+from loki_py.chunks.pack.reader import RangeReader
+from loki_py.errors import CorruptData, DataUnreadable, ObjectNotFound, PackGone
 from loki_py.index.chunk_table import ChunkSelection
 from loki_py.index.files import PackRef
 from loki_py.model.losses import Span
 from loki_py.model.matchers import Conditions
 from loki_py.model.stream_list import StreamList
+from loki_py.querier.plan.pack_caches import PackCaches
 from loki_py.querier.plan.pack_fragments import PackFragment, PackScan
 from loki_py.querier.sources.index import INDEX_REFRESH_NS, StoreIndex
-from loki_py.querier.sources.pack_readers import (
-    CachingReader,
-    PackCaches,
-    errors_of_pack,
-)
-from loki_py.scan.spec import NOTHING_SKIPPED, ReadStats, Scan, Skipped
+from loki_py.scan.spec import NOTHING_SKIPPED, Scan, Skipped
 from loki_py.scan.versions import PackSpans, spans_from
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.fetch import REQUESTS_MAX
 from loki_py.storage.ledger import Ledger
-from loki_py.storage.packs import open_pack
+from loki_py.storage.packs import reader_of_pack
 
 INLINE_CHUNKS_MAX = 10_000
 """A table with up to this many chunks is searched on the event loop, because handing
 the search to a thread would cost more."""
+
+OPEN_PACK_BYTES = 128 << 10
+"""The memory of an open object, which holds its tail."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,8 +62,8 @@ class StoreSelection:
     lost: Mapping[str, Span] = field(default_factory=dict)
 
 
-class StoreReader(CachingReader):
-    """Reads flushed data.
+class StoreReader:
+    """Reads flushed data; a `plan.pack_fragments.PackReader`.
 
     Args:
         refresh_ns, ahead_ns, ledger: see `StoreIndex`.
@@ -77,7 +79,7 @@ class StoreReader(CachingReader):
         caches: PackCaches | None = None,
         ledger: Ledger | None = None,
     ) -> None:
-        super().__init__(caches or PackCaches())
+        self.caches = caches or PackCaches()
         self._store = store
         self._index_pool = ThreadPool(REQUESTS_MAX, "index")
         self._requests = FairThreadPool(
@@ -151,26 +153,32 @@ class StoreReader(CachingReader):
         select = await self._selector(tenant, matchers, start_ns, end_ns)
         return await asyncio.to_thread(lambda: select().streams.listed(name))
 
-    @property
-    def waits(self) -> bool:
-        return self._store.has_slow_reads
-
     def close(self) -> None:
         self._index_pool.shutdown(wait=True)
         self._requests.close()
 
-    def _pool(self) -> Executor | None:
-        return self._requests.of() if self.waits else None
+    def requests(self) -> Executor | None:
+        return self._requests.of() if self._store.has_slow_reads else None
 
-    def _opened(self, ref: PackRef, stats: ReadStats, ahead_bytes: int = 0, /) -> Pack:
-        pack = self.caches.packs.get(ref.key)
-        if pack is None:
-            with errors_of_pack(ref):
-                pack = open_pack(self._store, ref, ahead_bytes=ahead_bytes)
-            stats.packs_fetched += 1
-            stats.compressed_bytes += ref.footer_bytes
-            self._cache(ref, pack, ahead_bytes and ahead_bytes + ref.footer_bytes)
-        return pack
+    def read(self, ref: PackRef, offset: int, length: int, /) -> "pa.Buffer":
+        """The first read of a pack is usually that of its footer, and opens it."""
+        key = ref.key, "object"
+        read: RangeReader | None = self.caches.packs.get(key)
+        if read is None:
+            read = reader_of_pack(self._store, ref)
+            self.caches.packs.put(key, read, OPEN_PACK_BYTES)
+        return read(offset, length)
+
+    @contextmanager
+    def errors_of(self, ref: PackRef, /) -> Iterator[None]:
+        repair = "`loki-py verify` names the repair"
+        try:
+            yield
+        except CorruptData as error:
+            problem = error.problem_of(f"pack {ref.key}")
+            raise DataUnreadable(f"{problem}; {repair}") from error
+        except ObjectNotFound as error:
+            raise PackGone(f"pack {ref.key} is gone; {repair}") from error
 
     async def _selector(
         self, tenant: str, matchers: Conditions, start_ns: int, end_ns: int

@@ -9,7 +9,10 @@ never makes a query fail.
 
 import hashlib
 import struct
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass
 from typing import Protocol
 
 from prometheus_client import CollectorRegistry, Histogram
@@ -33,6 +36,38 @@ ENTRY_BYTES = 280
 """What Python needs for an entry in memory. A small result has a quarter of that."""
 
 
+SCAN_SHARE_MAX = 1 / 4
+"""A scan adds no rows to a cache once it has read this share of the cache's size."""
+
+
+@dataclass(slots=True)
+class ScanBytes:
+    """The bytes of rows that one scan has read through the caches.
+
+    A scan that exceeds a cache would evict everything, even its own first rows.
+    """
+
+    size_bytes: int = 0
+
+    @contextmanager
+    def counting(self, reads_rows: bool, /) -> Iterator[None]:  # noqa: FBT001
+        """Count the reads that start in the block, if they are of rows."""
+        token = current_scan.set(self if reads_rows else None)
+        try:
+            yield
+        finally:
+            current_scan.reset(token)
+
+
+current_scan = ContextVar[ScanBytes | None]("scan", default=None)
+
+
+def cache_bytes_min() -> float:
+    """Return the size of the smallest cache that takes the current read."""
+    scan = current_scan.get()
+    return scan.size_bytes / SCAN_SHARE_MAX if scan else 0
+
+
 class Cache(Protocol):
     """Maps keys to bytes, and evicts them when full. Thread-safe; no method raises.
 
@@ -44,7 +79,10 @@ class Cache(Protocol):
         ...
 
     def put_many(self, values: Mapping[bytes, bytes]) -> None:
-        """Store the values, possibly in the background; they may be dropped."""
+        """Store the values, possibly in the background; they may be dropped.
+
+        They are if the cache is smaller than `cache_bytes_min`.
+        """
         ...
 
     def forget(self, keys: Sequence[bytes]) -> None:
@@ -104,7 +142,7 @@ class EmbeddedCache(Lru[bytes]):
         return {key: value for key in keys if (value := self.get(key)) is not None}
 
     def put_many(self, values: Mapping[bytes, bytes]) -> None:
-        for key, value in values.items():
+        for key, value in values.items() if cache_bytes_min() <= self.size_max else ():
             self.put(key, value, len(key) + len(value) + self._entry_bytes)
 
     def forget(self, keys: Sequence[bytes]) -> None:

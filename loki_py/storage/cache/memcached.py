@@ -71,6 +71,9 @@ class _Server:
     def delete_many(self, names: Sequence[str]) -> None:
         self._send(methodcaller("delete_many", names, noreply=False))
 
+    def size_bytes_max(self) -> float:
+        return int(self._send(methodcaller("stats"))[b"limit_maxbytes"])
+
     def _send(self, request: Request, sent_bytes: int = 0) -> Any:
         timeout_s = self.timeout_s + sent_bytes / WRITTEN_BYTES_PER_S_MIN
         try:

@@ -3,6 +3,7 @@
 A cluster, or a group that sentinels watch, counts as one server.
 """
 
+import math
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -79,6 +80,11 @@ class _Server:
     def delete_many(self, names: Sequence[str]) -> None:
         with self._connection() as client:
             client.delete(*names)
+
+    def size_bytes_max(self) -> float:
+        """Of a cluster, this is the limit of one node."""
+        with self._connection() as client:
+            return int(client.info("memory")["maxmemory"]) or math.inf
 
     def close(self) -> None:
         if self._client is not None:

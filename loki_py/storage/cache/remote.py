@@ -7,10 +7,12 @@ probe. Does I/O.
 """
 
 import hashlib
+import math
 import threading
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import Future, wait
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Protocol
@@ -23,13 +25,16 @@ from loki_py.base.runtime.logs import Throttle, logger_of
 from loki_py.base.runtime.threads import ThreadPool
 from loki_py.base.time_units import NS_PER_S
 from loki_py.errors import Unavailable
-from loki_py.storage.cache.abc import CacheMetrics
+from loki_py.storage.cache.abc import CacheMetrics, cache_bytes_min
 
 KEYS_MAX = 16
 """Maximum values per request: about as many as can be received within 100 ms."""
 
 PENDING_MAX = 64
 """Maximum queued and running requests; further requests are dropped."""
+
+SERVER_BYTES_MIN = 64 << 20
+"""The size that is assumed of a server until it is asked; memcached's default."""
 
 PROBE_NS = 5 * NS_PER_S
 """How long to wait before trying a failed server, or a failed DNS lookup, again."""
@@ -49,6 +54,10 @@ class CacheServer(Protocol):
     def put_many(self, values: Mapping[str, bytes]) -> None: ...
 
     def delete_many(self, names: Sequence[str]) -> None: ...
+
+    def size_bytes_max(self) -> float:
+        """Return the server's memory limit, which may be infinite."""
+        ...
 
     def close(self) -> None: ...
 
@@ -110,11 +119,14 @@ class Breaker:
             self._probed_ns = now_ns
 
 
-@dataclass(frozen=True, slots=True, eq=False)
+@dataclass(slots=True, eq=False)
 class _Server:
+    """`size_bytes_max` is None until a large scan has needed it."""
+
     name: str
     client: CacheServer
     breaker: Breaker
+    size_bytes_max: float | None = None
 
 
 class RemoteCache:
@@ -171,7 +183,10 @@ class RemoteCache:
         bytes_max = self._backend.value_bytes_max
         named = zip(self._names_of(values), values.values(), strict=True)
         small = {name: v for name, v in named if len(v) <= bytes_max}
-        queued = len(small) if small and self._submit(self._put, small) else 0
+        if (bytes_min := cache_bytes_min()) > self._size_bytes_max(unknown=math.inf):
+            return
+        is_queued = small and self._submit(self._put, small, bytes_min)
+        queued = len(small) if is_queued else 0
         self._metrics.dropped_writes.inc(len(values) - queued)
 
     def forget(self, keys: Sequence[bytes]) -> None:
@@ -224,8 +239,21 @@ class RemoteCache:
                 self._failed(server, "no response in time")
         return found
 
-    def _put(self, values: Mapping[str, bytes]) -> None:
-        for server, names in self._spread(values, may_block=True):
+    def _size_bytes_max(self, *, unknown: float) -> float:
+        sizes = [server.size_bytes_max for server in self._servers.values()] or [None]
+        return sum(unknown if size is None else size for size in sizes)
+
+    def _put(self, values: Mapping[str, bytes], bytes_min: float) -> None:
+        spread = self._spread(values, may_block=True)
+        if bytes_min > self._size_bytes_max(unknown=SERVER_BYTES_MIN):
+            for server in self._servers.values():
+                if server.size_bytes_max is None and not server.breaker.is_open:
+                    server.size_bytes_max = SERVER_BYTES_MIN
+                    with suppress(Exception):  # a proxy may not know the request
+                        server.size_bytes_max = server.client.size_bytes_max()
+            if bytes_min > self._size_bytes_max(unknown=0):
+                return
+        for server, names in spread:
             # Skip a failed server; only reads test whether it has recovered.
             if server.breaker.is_open:
                 self._metrics.dropped_writes.inc(len(names))

@@ -18,6 +18,7 @@ from loki_py.storage.cache.abc import (
     Cache,
     CacheMetrics,
     cache_key,
+    current_scan,
     decode_value,
     encode_value,
 )
@@ -105,6 +106,8 @@ class CachingStore:
         """Return bytes of an open object, through the cache; never beyond its end."""
         first, last = offset // PAGE_BYTES, (offset + length - 1) // PAGE_BYTES
         pages = range(first, last + 1)
+        if scan := current_scan.get():
+            scan.size_bytes += len(pages) * PAGE_BYTES
         found = dict(self._cached_pages(key, pages, size))
         for run in _runs([page for page in pages if page not in found]):
             start = run[0] * PAGE_BYTES

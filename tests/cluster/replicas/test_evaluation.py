@@ -24,8 +24,8 @@ from loki_py.logql.exec.range_leaf import RangePartial
 from loki_py.logql.exec.summaries import SampleBlock
 from loki_py.logql.parser import parse
 from loki_py.model.results import Streams
-from loki_py.querier.plan.coalesce import REMOTE_ROWS, coalesced
-from loki_py.querier.plan.tasks import AccessPath, ScanTask
+from loki_py.querier.plan.coalesce import REMOTE_ROWS, Coalesce
+from loki_py.querier.plan.tasks import AccessPath, LeafScan, ScanTask
 from loki_py.scan.fragments import BatchFragment
 from loki_py.scan.scopes import ALWAYS, Scope
 from loki_py.scan.spec import ReadStats
@@ -189,8 +189,12 @@ def test_invalid_scope_is_rejected(spans, bits):
 
 
 def grouped(fragments):
-    tasks = [ScanTask(each, AccessPath.REMOTE) for each in fragments]
-    return [task.fragment for task in coalesced(tasks, stops_early=False)]
+    tasks = [
+        ScanTask(each, str(number), access=AccessPath.REMOTE)
+        for number, each in enumerate(fragments)
+    ]
+    made = Coalesce(LeafScan(None, None)).apply(tasks, (), ReadStats())
+    return [task.fragment for each in made for task in each]
 
 
 async def test_many_fragments_are_evaluated_in_few_calls():

@@ -62,6 +62,8 @@ class FakeIngester:
 class FakeStore:
     """An empty store that can report missing data."""
 
+    caches = None
+
     missing: tuple = ()
     skipped: frozenset | None = None
 

@@ -1,12 +1,15 @@
 """Entries for a bucket, and scans that read them back."""
 
+from dataclasses import replace
+
 import numpy as np
 import pyarrow as pa
+from fakes.scans import ALL, batches_of
 
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
-from loki_py.scan.spec import Columns, ReadStats, Scan
+from loki_py.scan.spec import Columns, Scan
 
 S = 1_000_000_000
 NOW = 1_700_000_000 * S
@@ -32,6 +35,7 @@ def scan(matchers=ANY, start=0, end=10_000, **more):
 
 
 def lines_of(fragments, columns=Columns(), stats=None):  # noqa: B008
-    stats = stats or ReadStats()
-    batches = [fragment.read(columns, stats) for fragment in fragments]
+    """Read each fragment alone, so that no duplicate is dropped."""
+    wanted = replace(ALL, columns=columns)
+    batches = [b for each in fragments for b in batches_of([each], wanted, stats)]
     return sorted(line for batch in batches for line in batch.line.to_pylist())

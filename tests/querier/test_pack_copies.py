@@ -1,4 +1,4 @@
-"""The hot tier is planned with its sidecars, and gives the same results as without."""
+"""The hot tier gives the same results from its packs as from its block files."""
 
 import contextlib
 import random
@@ -7,18 +7,20 @@ from unittest import mock
 
 import pytest
 from fakes.entry_batches import batch_of
-from fakes.format_pages import hex_example
 from fakes.ingester_rig import IngesterRig
 from fakes.ingesters import group_of
 from fakes.rigs.shaped_stores import S, outcome_of
+from fakes.scans import run_leaf
 
 from loki_py.chunks.pack import shape_writer
-from loki_py.chunks.pack.sidecar import FILE_SHIFT, Segments, encode_sidecar_head
 from loki_py.errors import Unavailable
-from loki_py.ingester.blocks import sidecars
+from loki_py.ingester.blocks import pack_copies
 from loki_py.ingester.flush import flusher
+from loki_py.logql.parser import parse
+from loki_py.logql.plan import plan_of
 from loki_py.querier.exec.executor import QueryExecutor
-from loki_py.querier.plan import hot_flushes, planner, shapes
+from loki_py.querier.plan import flush_rows, hot_tier, shapes
+from loki_py.querier.plan.pack_caches import PackCaches
 from loki_py.querier.requests import RangeRequest
 from loki_py.querier.service import Querier
 from loki_py.querier.sources.catalog import Sources
@@ -68,10 +70,10 @@ class Hot:
         return labels, time_ns, line, {"detected_level": level}
 
     async def compare(self, query, **options):
-        """Assert that sidecars do not change the result; return the cost with them."""
+        """Assert that the packs do not change the result; return the cost with them."""
         times = self.start_ns - 60 * S, self.start_ns + 900 * S
         request = replace(RangeRequest(query, *times, 60 * S, 20), **options)
-        with mock.patch.object(hot_flushes, "ROWS_MIN", 0):
+        with mock.patch.object(flush_rows, "ROWS_MIN", 0):
             found, read = await outcome_of(self.querier, request)
         expected, _ = await outcome_of(self.querier, replace(request, afresh=True))
         assert found == expected, request
@@ -83,9 +85,10 @@ class Hot:
 
 @pytest.fixture
 def rig(tmp_path, monkeypatch):
-    monkeypatch.setattr(sidecars, "LINE_BYTES_MIN", 0)
+    monkeypatch.setattr(pack_copies, "LINE_BYTES_MIN", 0)
     monkeypatch.setattr(shape_writer, "ROWS_MIN", 20)
-    monkeypatch.setattr(shapes, "SEARCHED_RATIO_MAX", 0)
+    monkeypatch.setattr(shapes, "FILTERED_BYTES_MIN", 0)
+    monkeypatch.setattr(hot_tier, "SEARCHED_RATIO_MAX", 0)
     return IngesterRig(tmp_path, unordered_window_ns=0, block_bytes_target=9_000)
 
 
@@ -101,7 +104,7 @@ async def started(rig):
             )
 
 
-def sidecars_of(rig):
+def copies_of(rig):
     return [*(rig.folder / "flush").iterdir()]
 
 
@@ -109,12 +112,12 @@ def sidecars_of(rig):
     ("late_s", "retries", "pack_bytes"),
     [(0, 0, 1 << 30), (60, 0, 1 << 30), (60, 5, 1 << 30), (30, 0, 30_000)],
 )
-async def test_results_are_the_same_and_need_no_pack(
+async def test_results_are_the_same_and_need_no_request(
     rig, monkeypatch, late_s, retries, pack_bytes
 ):
     monkeypatch.setattr(flusher, "PACK_BYTES_MAX", pack_bytes)
     monkeypatch.setattr(flusher, "SLICE_BYTES", pack_bytes // 3)
-    monkeypatch.setattr(planner, "UNSIFTED_RATIO", 1)
+    monkeypatch.setattr(flush_rows, "FIRST_ROWS_RATIO", 1)
     rng = random.Random(late_s + retries)
     total = ReadStats()
     async with started(rig) as hot:
@@ -128,8 +131,6 @@ async def test_results_are_the_same_and_need_no_pack(
                 end_ns=start_ns + rng.choice([90, 333, 900]) * S,
                 limit=rng.choice([3, 500]),
                 newest_first=rng.random() < 0.5,
-                # Caching splits overlapping files, which reorders equal timestamps.
-                afresh=query.startswith("last"),
             )
             total.add(read)
 
@@ -137,18 +138,18 @@ async def test_results_are_the_same_and_need_no_pack(
     assert retries or min(total.rows_summed, total.rows_promoted) > 0
 
 
-async def test_sidecars_outlast_a_restart_but_not_their_flush(rig):
+async def test_copies_outlast_a_restart_but_not_their_flush(rig):
     async with started(rig) as hot:
         await hot.fill(random.Random(0))
-    (rig.folder / "flush" / "orphan.sidecar").touch()
+    (rig.folder / "flush" / "of-an-earlier-release.sidecar").touch()
 
     async with started(rig) as hot:
-        assert (await hot.rows_summed(), len(sidecars_of(rig))) == (900, 1)
+        assert (await hot.rows_summed(), len(copies_of(rig))) == (900, 1)
         assert await hot.ingester.evict("t", start_ns=0, end_ns=2**62, token="x")
-        assert sidecars_of(rig) == []
+        assert copies_of(rig) == []
 
 
-async def test_failed_flush_leaves_no_sidecar(rig, monkeypatch):
+async def test_failed_flush_leaves_no_copy(rig, monkeypatch):
     async with started(rig) as hot:
         with monkeypatch.context() as patched:
             patched.setattr(
@@ -157,16 +158,19 @@ async def test_failed_flush_leaves_no_sidecar(rig, monkeypatch):
             with pytest.raises(Unavailable):
                 await hot.fill(random.Random(0))
 
-        assert sidecars_of(rig) == []
+        assert copies_of(rig) == []
 
 
 @pytest.mark.parametrize("is_open", [False, True])
-async def test_damaged_or_missing_sidecar_changes_no_result(rig, is_open):
+async def test_damaged_or_missing_copy_changes_no_result(rig, is_open):
     async with started(rig) as hot:
         await hot.fill(random.Random(0))
-        [path] = sidecars_of(rig)
+        [path] = copies_of(rig)
         data = path.read_bytes()
-        places = [*range(0, 48, 7), *range(48, len(data), len(data) // 8)]
+        places = [
+            *range(48, len(data), len(data) // 12),
+            *range(len(data) - 9, len(data), 2),
+        ]
         flipped = [data[:n] + bytes([data[n] ^ 64]) + data[n + 1 :] for n in places]
         caches = hot.querier._sources.store.caches
         assert await hot.rows_summed() == 900
@@ -178,38 +182,45 @@ async def test_damaged_or_missing_sidecar_changes_no_result(rig, is_open):
                 not is_open
             ):
                 cache.clear()
-            for query in QUERIES[0], QUERIES[3]:
+            for query in QUERIES[0], QUERIES[3], QUERIES[6]:
                 await hot.compare(query % ALL, afresh=True)
 
         assert await hot.rows_summed() == 0
 
 
-def test_example_in_the_docs_is_what_the_writer_produces():
-    segments = Segments([3 + (1 << FILE_SHIFT)], [5], [2])
-
-    head = encode_sidecar_head(segments, start=16, object_bytes=64, footer_bytes=32)
-
-    assert head == hex_example("sidecar.md", "sidecar-head")
-
-
-@pytest.mark.parametrize(
-    ("bound", "parses_shapes"), [("SEARCHED_RATIO_MAX", True), ("REPEATS_MIN", False)]
-)
-async def test_lines_are_read_where_shapes_cost_more(
-    rig, monkeypatch, bound, parses_shapes
-):
-    async def uses_shapes(stages):
-        query = f"sum(count_over_time({ALL} {stages} [1m]))"
-        return (await hot.compare(query, afresh=True)).rows_promoted > 0
+async def test_block_files_are_read_where_packs_cost_more(rig, monkeypatch):
+    async def reads_packs(stages, step_s=60):
+        query = f"sum(count_over_time({ALL} {stages} [{step_s}s]))"
+        read = await hot.compare(query, step_ns=step_s * S, afresh=True)
+        return read.compressed_bytes + read.rows_promoted + read.rows_summed > 0
 
     async with started(rig) as hot:
         await hot.fill(random.Random(1))
-        assert await uses_shapes('|= "refused"')
+        assert await reads_packs('|= "msg=refused s"')
 
-        monkeypatch.setattr(shapes, bound, 1_000)
+        monkeypatch.setattr(hot_tier, "SEARCHED_RATIO_MAX", 1_000)
 
-        assert not await uses_shapes('|= "refused"')
-        assert await uses_shapes("| logfmt | status > 404") == parses_shapes
+        assert not await reads_packs('|= "msg=refused s"')
+        assert not await reads_packs("", step_s=7)
+        assert await reads_packs('|= "nobody has written this"')
+        assert await reads_packs("| logfmt | status > 404")
+
+
+async def test_part_of_a_flush_is_read_from_its_block_files(rig, monkeypatch):
+    """In a cluster, an ingester may be asked for only some of the fragments."""
+    monkeypatch.setattr(flush_rows, "ROWS_MIN", 0)
+    async with started(rig) as hot:
+        await hot.fill(random.Random(1))
+        times = {"start_ns": hot.start_ns - 60 * S, "end_ns": hot.start_ns + 900 * S}
+        query = parse(f'sum(count_over_time({ALL} |= "msg" [1m]))')
+        found = []
+        for kept in (slice(None), slice(1, None)):
+            [leaf] = plan_of(query, **times, step_ns=60 * S).leaves
+            recent = (await hot.ingester.select("t", leaf.scan)).fragments[kept]
+            run = run_leaf(recent, leaf.scan, leaf.evaluator, caches=PackCaches())
+            found.append((leaf.evaluator.rows_matched, run.stats.rows_promoted))
+
+    assert found == [(900, 900), (600, 0)]
 
 
 async def test_a_search_for_more_strings_turns_to_shapes_sooner(rig, monkeypatch):
@@ -217,7 +228,7 @@ async def test_a_search_for_more_strings_turns_to_shapes_sooner(rig, monkeypatch
         query = f"sum(count_over_time({ALL} {stages} [1m]))"
         found = set()
         for ratio in (2**power for power in range(8)):
-            monkeypatch.setattr(shapes, "SEARCHED_RATIO_MAX", ratio)
+            monkeypatch.setattr(hot_tier, "SEARCHED_RATIO_MAX", ratio)
             if (await hot.compare(query, afresh=True)).rows_promoted:
                 found.add(ratio)
         return found

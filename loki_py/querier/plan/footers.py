@@ -1,0 +1,107 @@
+"""The steps that open packs, and find the row groups in the scan's time range."""
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from typing import TypeAlias, cast
+
+from loki_py.chunks.pack.byte_ranges import Fetched, PackRead
+from loki_py.chunks.pack.footer import PackFooter
+from loki_py.errors import DataUnreadable
+from loki_py.index.files import PackRef
+from loki_py.querier.plan.pack_caches import CacheUse
+from loki_py.querier.plan.pack_fragments import PackFragment, PackReader, read_now
+from loki_py.querier.plan.step import Step, Tasks, Thread
+from loki_py.querier.plan.tasks import ScanTask
+from loki_py.scan.spec import ReadStats
+from loki_py.storage.fetch import REQUESTS_MAX
+
+PACKS_MAX = REQUESTS_MAX
+"""A batch has as many packs as can be opened at once."""
+
+_FooterRead: TypeAlias = PackRead[tuple[PackFooter, bool]]
+
+
+def share_of_pack(task: ScanTask) -> float:
+    pack = task.fragment
+    return pack.weight / PACKS_MAX if isinstance(pack, PackFragment) else 0
+
+
+class Footers(Step[tuple[PackFooter, bool]]):
+    """Gives each pack its footer. A read tells whether it had to be fetched."""
+
+    name = "footers"
+    takes_leading = True
+
+    def __init__(self) -> None:
+        self._use = CacheUse()
+
+    def takes(self, task: ScanTask) -> bool:
+        return isinstance(task.fragment, PackFragment) and not task.fragment.footer
+
+    def share_of(self, task: ScanTask) -> float:
+        return share_of_pack(task)
+
+    def reads_of(self, tasks: Tasks) -> list[_FooterRead]:
+        packs = (cast("PackFragment", task.fragment) for task in tasks)
+        return [self._read_of(pack.reader, pack.ref) for pack in packs]
+
+    def apply(
+        self, tasks: Tasks, found: Sequence[tuple[PackFooter, bool]], stats: ReadStats
+    ) -> Iterator[Tasks]:
+        for task, (footer, was_fetched) in zip(tasks, found, strict=True):
+            stats.packs_fetched += was_fetched
+            yield [task.of(replace(cast("PackFragment", task.fragment), footer=footer))]
+
+    def footer_of(self, reader: PackReader, ref: PackRef) -> PackFooter:
+        """Open one pack on this thread. Raises: DataUnreadable, Unavailable."""
+        return read_now(reader, ref, self._read_of(reader, ref))[0]
+
+    def footers_of(
+        self, reader: PackReader, refs: Sequence[PackRef], stats: ReadStats
+    ) -> list[PackFooter | None]:
+        """Open packs at once, outside a batch; None if one is damaged or gone.
+
+        Raises: Unavailable.
+        """
+        reads = [self._read_of(reader, ref) for ref in refs]
+
+        def footer_of(ref: PackRef, read: _FooterRead) -> PackFooter | None:
+            with suppress(DataUnreadable):
+                return read_now(reader, ref, read)[0]
+            return None
+
+        stats.packs_fetched += sum(len(read.ranges) for read in reads)
+        stats.compressed_bytes += sum(read.size_bytes for read in reads)
+        pool = reader.requests() if any(read.ranges for read in reads) else None
+        return [*(pool.map if pool else map)(footer_of, refs, reads)]
+
+    def _read_of(self, reader: PackReader, ref: PackRef) -> _FooterRead:
+        if cached := self._use.get(reader.caches.packs, ref.key):
+            return PackRead((), lambda _: (cached, False))
+        tail = ref.object_bytes - ref.footer_bytes, ref.footer_bytes
+
+        def decode(fetched: Fetched) -> tuple[PackFooter, bool]:
+            data = fetched.slice(*tail)
+            footer = PackFooter.decode(data, object_bytes=ref.object_bytes)
+            footer.drop_chunks()
+            self._use.put(reader.caches.packs, ref.key, footer)
+            return footer, True
+
+        return PackRead([tail], decode)
+
+
+class TimeRange(Step[None]):
+    """Turns the chunks of open packs into their row groups in the time range."""
+
+    name = "time range"
+    thread = Thread.COORDINATOR
+
+    def takes(self, task: ScanTask) -> bool:
+        return isinstance(task.fragment, PackFragment)
+
+    def apply(self, tasks: Tasks, _: object, _stats: ReadStats) -> Iterator[Tasks]:
+        for task in tasks:
+            pack = cast("PackFragment", task.fragment)
+            rows = pack.chunks().selection
+            yield [task.of(pack.with_rows(rows))] if rows else []

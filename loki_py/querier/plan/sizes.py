@@ -1,0 +1,84 @@
+"""How large the tasks and batches are that are read.
+
+A task or batch has a fixed cost, and threads with small ones mostly wait for the GIL.
+"""
+
+import math
+from collections.abc import Callable, Iterator, Sequence
+from typing import cast
+
+import numpy as np
+
+from loki_py.cluster.peer_fragments import PeerFragment
+from loki_py.querier.plan.pack_fragments import RowGroups
+from loki_py.querier.plan.step import Tasks
+from loki_py.querier.plan.tasks import AccessPath, LeafScan, ScanTask
+
+TASK_LINE_BYTES = 8 << 20
+"""The target line bytes of a task or batch. A task has twice as many if it only
+searches the lines or does not read them, and half as many in a small pack."""
+
+BATCH_ROWS = 32_768
+SHAPED_ROWS = 150_000
+"""The target rows of a batch: for evaluation, and for the step of shapes."""
+
+LIMITED_RATIO = 8
+"""A batch of packs is this much larger if only its first rows by time are copied."""
+
+
+def line_tasks_of(leaf: LeafScan, task: ScanTask) -> list[ScanTask]:
+    """Split the task of a pack into adjacent row groups, or into their sample."""
+    groups = cast("RowGroups", task.fragment)
+    parts = [groups.rows]
+    if leaf.sampling:
+        may_repeat = np.zeros(len(groups.rows.rows), np.bool_)
+        if task.duplicates:
+            may_repeat = task.duplicates.overlaps.touched(groups.streams, groups.runs)
+        parts = [*leaf.sampling.of_pack(groups.rows, may_repeat)]
+    copies_lines = task.columns.line and not task.columns.search
+    size_bytes = TASK_LINE_BYTES * (1 if copies_lines else 2)
+    if groups.line_bytes_max < 2 * TASK_LINE_BYTES:
+        size_bytes //= 2
+    pieces = (piece for part in parts for piece in part.split(size_bytes))
+    return [task.of(groups.with_rows(piece)) for piece in pieces]
+
+
+def share_of_reading(leaf: LeafScan, task: ScanTask) -> float:
+    """Return the fraction of a batch that a task fills; infinite if it is alone."""
+    rows = task.fragment
+    if task.shapes:
+        size_share = task.shapes.unpacked_bytes / (3 * TASK_LINE_BYTES)
+        return max(rows.rows_max / SHAPED_ROWS, size_share)
+    if leaf.stops_early:
+        # Packs share their decoding and one limit, which must count no entry twice.
+        may_repeat = task.columns.limit and task.duplicates
+        joins = isinstance(rows, RowGroups) and not may_repeat
+    else:
+        is_of_peer = task.access is AccessPath.REMOTE or isinstance(rows, PeerFragment)
+        joins = leaf.evaluator.shortcuts.of_parts is not None and not is_of_peer
+    share = size_of(task) if joins else math.inf
+    is_limited = 0 < task.columns.limit < BATCH_ROWS / LIMITED_RATIO
+    return share / LIMITED_RATIO if is_limited else share
+
+
+def size_of(task: ScanTask) -> float:
+    """Return the work of evaluating a task, relative to that of a full batch."""
+    rows = task.fragment
+    size_bytes: float = rows.line_bytes_max if task.access is AccessPath.LINES else 0
+    if isinstance(rows, RowGroups):
+        size_bytes = max(size_bytes, rows.stored_bytes)
+    return max(size_bytes / TASK_LINE_BYTES, rows.rows_max / BATCH_ROWS)
+
+
+def batches_of(
+    tasks: Tasks, share_of: Callable[[ScanTask], float]
+) -> Iterator[Sequence[ScanTask]]:
+    """Yield consecutive tasks whose shares add up to at most 1, or single tasks."""
+    start, filled = 0, 0.0
+    for at, task in enumerate(tasks):
+        share = 0 if task.is_done else share_of(task)
+        if filled and share and filled + share > 1:
+            yield tasks[start:at]
+            start, filled = at, 0
+        filled += share
+    yield tasks[start:]
