@@ -192,7 +192,7 @@ async def test_block_files_are_read_where_packs_cost_more(rig, monkeypatch):
     async def reads_packs(stages, step_s=60):
         query = f"sum(count_over_time({ALL} {stages} [{step_s}s]))"
         read = await hot.compare(query, step_ns=step_s * S, afresh=True)
-        return read.compressed_bytes + read.rows_promoted + read.rows_summed > 0
+        return read.rows_without + read.rows_promoted + read.rows_summed > 0
 
     async with started(rig) as hot:
         await hot.fill(random.Random(1))

@@ -645,6 +645,7 @@ async def test_columns_of_a_metadata_filter_are_fetched_once(
 async def test_metadata_filter_causes_a_second_read_only_if_lines_are_needed(
     bucket, reader, monkeypatch, function, reads_again
 ):
+    monkeypatch.setattr(pack_fragments, "REQUEST_BYTES", 16_000)
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 1_000)
     batch, rng = entries(1_000), np.random.default_rng(1)
     lines = [f"n=1 {rng.bytes(100).hex()}" for _ in range(4_000)]

@@ -6,9 +6,10 @@ exist twice at worst, and reading drops duplicates. Packs and index file are sto
 under the day of the flush's newest entry, so finding them does not depend on the
 ingester's clock. Each object is looked up after its upload, before the next step.
 
-The rows of a pack are sorted by stream (service, fingerprint) and time. A pack is
-written in slices that are small enough to sort in memory. A slice is either several
-adjacent streams or a time span of one large stream.
+The rows of a pack are sorted by stream and time, and streams by service and their newest
+entry. So a service's newest lines are in few row groups. A pack is written in slices
+that are small enough to sort in memory. A slice is either several adjacent streams or a
+time span of one large stream.
 """
 
 import errno
@@ -219,8 +220,9 @@ class _BlockMerge:
         self._streams, self._numbers = _numbered(tenant, files)
         self._removed = job.removed.over(self._streams) if job.removed else None
         self._has_rest = any(local.file.has_rest(tenant) for local in files)
-        self._ranks, _ = pack_order_of(self._streams)
-        slices = list(self._slices_without(job.without))
+        sizes, newest_ns = self._extents()
+        self._ranks, _ = pack_order_of(self._streams, ends=newest_ns)
+        slices = list(self._slices_without(job.without, sizes))
         first = len(slices) * job.part // job.parts_count
         self._slices = slices[first : len(slices) * (job.part + 1) // job.parts_count]
         every = FlushSlice(np.arange(len(self._streams)))
@@ -270,19 +272,28 @@ class _BlockMerge:
     def _remaining(self, batch: EntryBatch) -> EntryBatch:
         return batch.filter(self._removed.live(batch)) if self._removed else batch
 
-    def _slices_without(self, without: frozenset[LabelSet]) -> Iterator[FlushSlice]:
-        streams = self._streams
-        sizes = np.zeros(len(streams), np.float64)
+    def _extents(self) -> tuple[Rows, Timestamps]:
+        """Return each stream's size in bytes, and its newest timestamp."""
+        sizes = np.zeros(len(self._streams), np.float64)
+        newest_ns = np.full(len(self._streams), FIRST_NS)
         for local, own in zip(self._files, self._numbers, strict=True):
             with self._recording_damage(local):
                 sizes[own] += local.file.stream_bytes(self.tenant, with_metadata=True)
+                runs = local.file.stream_runs(self.tenant)
+                np.maximum.at(newest_ns, own[runs.stream], runs.max_ns)
             local.release_pages()
+        return sizes.astype(np.int64), newest_ns
+
+    def _slices_without(
+        self, without: frozenset[LabelSet], sizes: Rows
+    ) -> Iterator[FlushSlice]:
+        streams = self._streams
         order = np.argsort(self._ranks)
         if without:
             order = order[[streams[number] not in without for number in order.tolist()]]
         return slices_of(
             order,
-            sizes[order].astype(np.int64),
+            sizes[order],
             self._timestamps_of,
             slice_bytes=SLICE_BYTES,
         )

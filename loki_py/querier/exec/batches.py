@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 from loki_py.querier.exec.fetching import StepReads
 from loki_py.querier.plan.explain import StepCost
+from loki_py.querier.plan.flush_rows import FlushRows
 from loki_py.querier.plan.sizes import batches_of, share_of_reading
 from loki_py.querier.plan.step import Step, Tasks, Thread
 from loki_py.querier.plan.tasks import LeafScan, ScanTask
@@ -32,7 +33,7 @@ class Place(NamedTuple):
         path: the position of each ancestor among its siblings, and then its own.
     """
 
-    bound: float
+    bound: int
     rank: float
     path: tuple[int, ...]
 
@@ -87,7 +88,7 @@ class Batch:
 
     @property
     def has_packs(self) -> bool:
-        return any(task.pack for task in self.tasks)
+        return any(t.pack or isinstance(t.fragment, FlushRows) for t in self.tasks)
 
     @property
     def taken(self) -> Tasks:
@@ -162,7 +163,7 @@ class Batch:
 def first_batches_of(steps: Steps, number: int, *parts: Tasks) -> list[Batch]:
     """Return the batches with which some tasks begin; `number` orders their ties."""
     weight = sum(task.fragment.rows_max for part in parts for task in part)
-    root = Batch(steps, (), Place(-math.inf, -math.inf, (number,)), -1, weight)
+    root = Batch(steps, (), Place(0, 0, (number,)), -1, weight)
     return root.followed_by(*parts, at=0) if parts else []
 
 

@@ -9,7 +9,6 @@ So dozens of requests are in flight while every core computes. The first batch i
 when it is done. The leaf ends when no batch is left, or none can change its result.
 """
 
-import math
 import time
 from bisect import insort
 from collections.abc import Callable, Iterator, Sequence
@@ -29,6 +28,7 @@ from loki_py.querier.plan.planner import Plan
 from loki_py.querier.plan.step import Step, Tasks, Thread
 from loki_py.querier.plan.tasks import AccessPath, LeafScan, ScanTask
 from loki_py.scan.duplicates import DuplicateFilter
+from loki_py.scan.scopes import END_NS
 from loki_py.scan.spec import ReadStats
 from loki_py.storage.cache.abc import ScanBytes
 from loki_py.storage.fetch import REQUESTS_MAX
@@ -127,7 +127,7 @@ class LeafRun:
 
     def read(self, steps: Sequence[Step[Any]], tasks: Tasks) -> Tasks:
         """Take tasks through some reading steps; return the done ones, in order."""
-        batch = Batch(self._steps_of((), steps), (), Place(-math.inf, 0, ()), 0, 0)
+        batch = Batch(self._steps_of((), steps), (), Place(-END_NS, 0, ()), 0, 0)
         done: list[ScanTask] = []
         for each in self._done_batches(batch.followed_by(tasks, at=0)):
             self.stats.add(each.stats)
@@ -159,7 +159,7 @@ class LeafRun:
         """Yield the batches in the order of the scan, each when it is done."""
         batches = self._batches = sorted(first, key=_PLACE)
         try:
-            while batches and not self._is_enough(batches[0]):
+            while batches and not self.leaf.is_enough(batches[0].place.bound):
                 if batches[0].error:
                     raise batches[0].error
                 if batches[0].is_done:
@@ -227,7 +227,7 @@ class LeafRun:
         if batch.is_reading and not is_likely:  # it overlaps the leading rows in time
             least = WAITING_AHEAD_MIN if _waits(batch) else 1
             is_likely = position < least + self.tasks_count // 2
-        return is_likely and not self._is_enough(batch)
+        return is_likely and not self.leaf.is_enough(batch.place.bound)
 
     @property
     def _rows_needed(self) -> float:
@@ -238,13 +238,6 @@ class LeafRun:
         # to be returned no longer count as matches.
         per_match = (self._rows_scanned + 1) / (matched + 1) if matched < limit else 1
         return ROWS_MARGIN * limit * per_match
-
-    def _is_enough(self, batch: Batch) -> bool:
-        """Return whether this batch and later ones can no longer change the result."""
-        stop, bound = self.leaf.early_stop, batch.place.bound
-        if stop is None or bound == -math.inf:
-            return False
-        return stop.enough(int(-bound if self.leaf.scan.newest_first else bound))
 
     def _take_leading(self, batch: Batch, rows_ahead: float) -> bool:
         """Replace a batch by its rows that are likely to be needed, and the rest."""

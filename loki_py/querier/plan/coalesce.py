@@ -31,10 +31,12 @@ class Coalesce(Step[None]):
     thread = Thread.COORDINATOR
 
     def __init__(self, leaf: LeafScan) -> None:
-        self._stops_early = leaf.stops_early
+        # A batch joins only neighbours, if the evaluator allows it, and so keeps order.
+        keeps_order = leaf.is_ordered and leaf.evaluator.shortcuts.of_parts
+        self._joins_local = not (leaf.stops_early or keeps_order)
 
     def takes(self, task: ScanTask) -> bool:
-        if task.access is not AccessPath.LINES or self._stops_early:
+        if task.access is not AccessPath.LINES or not self._joins_local:
             return task.access is AccessPath.REMOTE
         return task.fragment.is_local and not (task.has_filters or task.cache_key)
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
+from typing import cast
 
 import numpy as np
 import numpy.typing as npt
@@ -12,7 +13,6 @@ from loki_py.scan.fragments import Fragment, FragmentGroup
 from loki_py.scan.hot_fragments import FlushScan, HotFragment
 from loki_py.scan.overlaps import Overlaps
 from loki_py.scan.scopes import ALWAYS, END_NS, FIRST_NS, Scope
-from loki_py.scan.spec import Scan
 
 ROWS_MIN = 4_096
 BYTES_MIN = 2 << 20
@@ -20,7 +20,7 @@ BYTES_MIN = 2 << 20
 
 FIRST_ROWS_RATIO = 16
 """A log query reads this many rows of block files for each line that it wants, before
-it turns to packs. Those rows usually fill its limit."""
+it turns to shapes. Those rows usually fill its limit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,11 +29,13 @@ class FlushRows(FragmentGroup):
 
     Attributes:
         ranks: the `ScanTask.rank` of each member.
+        first_count: how many of the rows are among the first; see FIRST_ROWS_RATIO.
     """
 
     ranks: Sequence[Rank]
     flush: FlushScan
     span: tuple[int, int] = ALWAYS[0]
+    first_count: int = 0
 
     @property
     def min_ns(self) -> int:
@@ -42,6 +44,12 @@ class FlushRows(FragmentGroup):
     @property
     def max_ns(self) -> int:
         return min(max(each.max_ns for each in self.members), self.span[1] - 1)
+
+    def stream_mask(self) -> npt.NDArray[np.bool_]:
+        is_used = np.zeros(len(self.streams), np.bool_)
+        for each in cast("Sequence[HotFragment]", self.members):
+            is_used[each.run_streams] = True
+        return is_used
 
     def block_tasks(self) -> list[ScanTask]:
         rows = self
@@ -59,6 +67,14 @@ class FlushRows(FragmentGroup):
         if max(span[0], self.min_ns) > min(span[1] - 1, self.max_ns):
             return replace(self, members=[], ranks=[], span=ALWAYS[0])
         return replace(self, span=span)
+
+    def split_first(self, *, newest_first: bool) -> "list[FlushRows]":
+        """Return about `first_count` rows, in the scan's order, and the rest."""
+        share = self.first_count / max(self.rows_expected, 1)
+        width_ns = int((self.max_ns - self.min_ns + 1) * min(share, 1))
+        cut_ns = self.max_ns + 1 - width_ns if newest_first else self.min_ns + width_ns
+        parts = [self.between(FIRST_NS, cut_ns), self.between(cut_ns, END_NS)]
+        return parts[::-1] if newest_first else parts
 
     def _within(self, scope: Scope) -> "FlushRows":
         ranked = zip(self.ranks, self.members, strict=True)
@@ -86,13 +102,11 @@ def tasks_of_recent(
     for flush, ranked in by_flush.items():
         rows = FlushRows([*ranked.values()], [*ranked], flush)
         is_large = rows.rows_expected >= ROWS_MIN or rows.line_bytes_max >= BYTES_MIN
-        count, first_count = first_count, max(first_count - rows.rows_expected, 0)
-        if first_count or not (is_large and flush.is_whole([*ranked.values()])):
+        if not (is_large and flush.is_whole([*ranked.values()])):
             others += rows.block_tasks()
             continue
-        if count:
-            first, rows = _cut(rows, count, leaf.scan)
-            others += first.block_tasks()
+        rows = replace(rows, first_count=first_count)
+        first_count = max(first_count - rows.rows_expected, 0)
         for part, is_for_packs in _around_overlaps(leaf, rows, overlaps):
             if part.members and is_for_packs:
                 rank = Rank(None, part.ranks[0].number)
@@ -100,14 +114,6 @@ def tasks_of_recent(
             elif part.members:
                 others += part.block_tasks()
     return flushes, others
-
-
-def _cut(rows: FlushRows, count: int, scan: Scan) -> list[FlushRows]:
-    """Return about the first `count` rows in the scan's order, and the rest."""
-    width_ns = (rows.max_ns - rows.min_ns) * count // rows.rows_expected
-    cut_ns = rows.max_ns - width_ns if scan.newest_first else rows.min_ns + width_ns + 1
-    parts = [rows.between(FIRST_NS, cut_ns), rows.between(cut_ns, END_NS)]
-    return parts[::-1] if scan.newest_first else parts
 
 
 def _around_overlaps(
@@ -118,12 +124,8 @@ def _around_overlaps(
     Where a stream overlaps another origin, only block files keep the order of equal
     timestamps. If the flush has several origins, only they tell each entry's.
     """
-    shapes = leaf.scan.shapes
-    is_ordered = not leaf.evaluator.shortcuts.from_rollups and (
-        shapes is None or shapes.is_ordered
-    )
     is_mixed = len({each.origin for each in rows.members}) > 1
-    if not (overlaps and rows.members and (is_ordered or is_mixed)):
+    if not (overlaps and rows.members and (leaf.is_ordered or is_mixed)):
         yield rows, True
         return
     runs, is_touched = rows.runs, np.zeros(len(rows.streams), np.bool_)

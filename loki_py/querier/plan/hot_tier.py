@@ -6,10 +6,14 @@ are chosen if one of those saves most of the reading.
 """
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
-from typing import cast
+from contextlib import suppress
+from dataclasses import replace
+from itertools import chain
+from typing import Any, NamedTuple, cast
 
 import numpy as np
+import numpy.typing as npt
+import pyarrow as pa
 import pyarrow.compute as pc
 
 from loki_py.chunks.pack.rollup_reader import blocks_for
@@ -17,7 +21,7 @@ from loki_py.errors import CopyDamaged
 from loki_py.index.files import PackRef
 from loki_py.model.batch import Rows, StreamIndex
 from loki_py.model.labels import LabelSet
-from loki_py.model.stream_list import texts_at
+from loki_py.model.stream_list import MISSING, texts_at
 from loki_py.querier.plan.copy_reader import CopyReader, PackCopy
 from loki_py.querier.plan.flush_rows import FlushRows
 from loki_py.querier.plan.pack_fragments import PackFragment, PackScan, read_now
@@ -41,6 +45,7 @@ class HotTier(Step[None]):
 
     name = "hot tier"
     thread = Thread.COORDINATOR
+    takes_leading = True
 
     def __init__(
         self, leaf: LeafScan, found: TenantFragments, prune: Prune, shapes: Shapes
@@ -62,56 +67,90 @@ class HotTier(Step[None]):
     def takes(self, task: ScanTask) -> bool:
         return isinstance(task.fragment, FlushRows)
 
-    def share_of(self, _: ScanTask) -> float:
-        return 1 if self._leaf.stops_early else 0
-
-    def apply(self, tasks: Tasks, _: object, _stats: ReadStats) -> Iterator[Tasks]:
-        for task in tasks:
-            rows = cast("FlushRows", task.fragment)
+    def apply(self, tasks: Tasks, _: object, stats: ReadStats) -> Iterator[Tasks]:
+        flushes = [cast("FlushRows", task.fragment) for task in tasks]
+        chunks_of = self._chunks_of(flushes)
+        for task, rows in zip(tasks, flushes, strict=True):
+            copies = [*map(chunks_of.get, rows.flush.copies)]
             try:
-                packs = [*self._packs_of(rows)]
-                are_faster = not packs or self._are_faster(packs)
+                yield self._chosen(task, copies, stats)
             except CopyDamaged:
-                are_faster = False
-            yield [*map(task.of, packs)] if are_faster else rows.block_tasks()
+                yield rows.block_tasks()
 
-    def _packs_of(self, rows: FlushRows) -> Iterator[PackFragment]:
-        """Yield the same entries as fragments of packs. Raises: CopyDamaged."""
+    def _chunks_of(self, flushes: Sequence[FlushRows]) -> "dict[str, _CopyChunks]":
+        """Return the chunks of the intact copies that are of the scan's streams."""
         assert self._reader is not None
-        members = cast("Sequence[HotFragment]", rows.members)
-        wanted = np.unique(np.concatenate([each.run_streams for each in members]))
-        texts = texts_at(rows.streams, wanted)
+        copies = []
+        for key in {key for rows in flushes for key in rows.flush.copies}:
+            with suppress(CopyDamaged):
+                copies.append(self._reader.opened(key))
+        if not copies:
+            return {}
+        streams = flushes[0].streams
+        masks = [rows.stream_mask() for rows in flushes]
+        wanted = np.flatnonzero(np.logical_or.reduce(masks))
+        labels = pa.concat_arrays([copy.labels for copy in copies])
+        found = pc.index_in(labels, value_set=texts_at(streams, wanted))
+        stream = np.append(wanted, MISSING).take(found.fill_null(MISSING).to_numpy())
+        ends = np.cumsum([len(copy.labels) for copy in copies])
+        return {
+            copy.ref.key: _CopyChunks(copy, streams, own, copy.numbers)
+            for copy, own in zip(copies, np.split(stream, ends[:-1]), strict=True)
+        }
+
+    def _chosen(
+        self, task: ScanTask, copies: "Sequence[_CopyChunks | None]", stats: ReadStats
+    ) -> Tasks:
+        """Raises: CopyDamaged."""
+        rows = cast("FlushRows", task.fragment)
+        if not all(copies):
+            return rows.block_tasks()
+        if not (packs := [*self._packs_of(rows, copies)]):
+            return []
+        if self._rollups:
+            fit = all(blocks_for([pack.chunks() for pack in packs], self._rollups))
+            return [*map(task.of, packs)] if fit else rows.block_tasks()
+        shapes_pay = self._shapes_pay(packs)
+        if shapes_pay and not rows.first_count:
+            return [*map(task.of, packs)]
+        if self._prune.query_of(rows):
+            groups = [pack.with_rows(pack.chunks().selection) for pack in packs]
+            left = [read_now(g.reader, g.ref, self._prune.read_of(g)) for g in groups]
+            rows_max = UNPRUNED_SHARE_MAX * sum(each.rows_max for each in groups)
+            if sum(each.rows_max for each in left) <= rows_max:
+                pruned = self._prune.apply([*map(task.of, groups)], left, stats)
+                return [*chain(*pruned)]
+        if not shapes_pay:
+            return rows.block_tasks()
+        first, rest = rows.split_first(newest_first=self._leaf.scan.newest_first)
+        later = self._packs_of(rest, copies) if rest.members else ()
+        return [*first.block_tasks(), *map(task.of, later)]
+
+    def _packs_of(
+        self, rows: FlushRows, copies: "Sequence[_CopyChunks | None]"
+    ) -> Iterator[PackFragment]:
+        """Yield the same entries as fragments of packs."""
+        assert self._reader is not None
+        is_wanted = np.append(rows.stream_mask(), False)
         start_ns = max(rows.span[0], rows.flush.span[0])
         end_ns = min(rows.span[1], rows.flush.span[1])
-        for copy in [*map(self._reader.opened, rows.flush.copies)]:
-            at = pc.index_in(copy.labels, value_set=texts).fill_null(-1).to_numpy()
-            oldest, newest = copy.numbers[:2]
-            hits = np.flatnonzero((at >= 0) & (newest >= start_ns) & (oldest < end_ns))
-            if len(hits):
-                chunks = _CopyChunks(copy, rows.streams, wanted[at[hits]], hits)
+        for copy, streams, stream, numbers in filter(None, copies):
+            is_in_time = (numbers[1] >= start_ns) & (numbers[0] < end_ns)
+            if len(hits := np.flatnonzero(is_wanted.take(stream) & is_in_time)):
+                stream_index = stream[hits].astype(np.uint32)
+                chunks = _CopyChunks(copy, streams, stream_index, numbers[:, hits])
                 scan = PackScan(self._reader, chunks, start_ns, end_ns)
                 yield replace(PackFragment.all_of(scan)[0], footer=copy.footer)
-
-    def _are_faster(self, packs: Sequence[PackFragment]) -> bool:
-        chunks = [pack.chunks() for pack in packs]
-        if self._rollups:
-            return all(blocks_for(chunks, self._rollups))
-        groups = [p.with_rows(c.selection) for p, c in zip(packs, chunks, strict=True)]
-        if all(each.rows.footer.shapes for each in groups) and self._shapes_pay(packs):
-            return True
-        if not self._prune.query_of(packs[0]):
-            return False
-        left = (read_now(g.reader, g.ref, self._prune.read_of(g)) for g in groups)
-        rows_count = sum(each.rows_max for each in groups)
-        return sum(each.rows_max for each in left) <= UNPRUNED_SHARE_MAX * rows_count
 
     def _shapes_pay(self, packs: Sequence[PackFragment]) -> bool:
         scan, query = self._leaf.scan, self._shapes.query
         if query is None or not self._shapes.is_useful(self._relabel):
             return False
+        footers = [pack.footer for pack in packs if pack.footer]
+        if not all(each.shapes for each in footers):
+            return False
         if scan.needs_shapes or query.parses(replaces_lines=query.replaces_lines):
             return True
-        footers = [pack.footer for pack in packs if pack.footer]
         shapes_bytes = sum(b.unpacked_bytes for each in footers for b in each.shapes)
         line_bytes = sum(int(each.line_bytes.sum()) for each in footers)
         # Copying the lines for the kernel costs as much as its pass for each string.
@@ -120,14 +159,13 @@ class HotTier(Step[None]):
         return not strings_count or searched_bytes >= SEARCHED_RATIO_MAX * shapes_bytes
 
 
-@dataclass(frozen=True, slots=True)
-class _CopyChunks:
-    """The `Chunks` at some positions of one pack, and their streams."""
+class _CopyChunks(NamedTuple):
+    """Some `Chunks` of one pack: the position of each one's stream, and its numbers."""
 
     copy: PackCopy
     streams: Sequence[LabelSet]
-    stream: StreamIndex
-    positions: Rows
+    stream: "npt.NDArray[Any]"
+    numbers: Rows
 
     @property
     def packs(self) -> Sequence[PackRef]:
@@ -135,9 +173,9 @@ class _CopyChunks:
 
     @property
     def totals(self) -> Rows:
-        oldest, newest, _, rows, line_bytes = self.chunks_of(0)[1]
+        oldest, newest, _, rows, line_bytes = self.numbers
         sums = oldest.min(), newest.max(), len(rows), rows.sum(), line_bytes.sum()
         return np.array(sums)[:, None]
 
     def chunks_of(self, _pack: int, /) -> tuple[StreamIndex, Rows]:
-        return self.stream, self.copy.numbers.take(self.positions, axis=1)
+        return self.stream, self.numbers

@@ -4,7 +4,6 @@ For example, a query wants the newest 100 lines, and one row in ten has matched 
 It takes the packs, and later the row groups, that probably have the newest 2,000 rows.
 """
 
-import math
 from bisect import bisect_left
 from collections.abc import Sequence
 
@@ -27,7 +26,9 @@ def split_leading(leaf: LeafScan, tasks: Tasks, rows_count: float) -> list[Tasks
     spans = [_spans_of(leaf, task) for task in tasks]
     if isinstance(tasks[0].fragment, PackFragment):
         rows_count *= PACKS_MARGIN
-    horizon = _horizon_of(spans, rows_count)
+    horizon = _horizon_of(leaf, spans, rows_count)
+    # If lines are missing, a small rest is not worth another round.
+    is_short = leaf.early_stop and leaf.early_stop.rows_matched < leaf.early_stop.limit
     leading: list[ScanTask] = []
     rest: list[ScanTask] = []
     for task, (near, _, _) in zip(tasks, spans, strict=True):
@@ -39,7 +40,7 @@ def split_leading(leaf: LeafScan, tasks: Tasks, rows_count: float) -> list[Tasks
         leads = np.minimum.reduceat(near, starts) <= horizon
         leads = leads.repeat(np.diff(starts, append=len(near)))
         first, later = groups.rows.take(leads), groups.rows.take(~leads)
-        if later.line_bytes_max <= first.line_bytes_max:  # not worth another round
+        if not later or (is_short and later.line_bytes_max <= first.line_bytes_max):
             leading.append(task)
             continue
         leading += [task.of(groups.with_rows(first))] if first else []
@@ -61,7 +62,7 @@ def _spans_of(leaf: LeafScan, task: ScanTask) -> _Floats:
     return np.array([begin, np.nextafter(far + 1, np.inf), counts])
 
 
-def _horizon_of(spans: Sequence[_Floats], rows_count: float) -> float:
+def _horizon_of(leaf: LeafScan, spans: Sequence[_Floats], rows_count: float) -> float:
     """Return the last start of a run that is likely to have one of the first rows.
 
     The estimate assumes that a run's rows are evenly spread over its time range.
@@ -72,7 +73,8 @@ def _horizon_of(spans: Sequence[_Floats], rows_count: float) -> float:
     def rows_before(bound: float) -> float:
         return float((rate * (np.clip(bound, near, far) - near)).sum())
 
-    if rows_count >= counts.sum():
-        return math.inf
     ordered = np.sort(near)
-    return float(ordered[bisect_left(ordered, rows_count, lo=1, key=rows_before) - 1])
+    count = len(ordered)
+    if rows_count < counts.sum():
+        count = bisect_left(ordered, rows_count, lo=1, key=rows_before)
+    return float(ordered[bisect_left(ordered, 1, 1, count, key=leaf.is_enough) - 1])

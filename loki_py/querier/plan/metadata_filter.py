@@ -8,16 +8,16 @@ from loki_py.chunks.pack.byte_ranges import PackRead, SparseFile
 from loki_py.chunks.pack.reader import filter_read, row_read
 from loki_py.chunks.pack.selection import PackSelection
 from loki_py.model.runs import run_starts
-from loki_py.querier.plan.pack_fragments import RowGroups, as_requests
+from loki_py.querier.plan.pack_fragments import RowGroups, as_requests, request_bytes_of
 from loki_py.querier.plan.step import Step, Tasks
 from loki_py.querier.plan.tasks import ScanTask
 from loki_py.scan.spec import ReadStats, Scan
 
 _Filtered: TypeAlias = tuple[PackSelection, SparseFile]
 
-READ_RATIO_MAX = 1.5
-"""The task's other columns are fetched too if all take at most this many times the
-bytes of the filter's columns. A second request would cost more."""
+SPARE_SHARE = 1 / 2
+"""The task's other columns are fetched too if they add at most this share of the bytes,
+or cost less than a second request."""
 
 
 class MetadataFilter(Step[_Filtered]):
@@ -54,7 +54,8 @@ class MetadataFilter(Step[_Filtered]):
         own = as_requests(groups.reader, filter_read(groups.rows, self._filter))
         both = [*own.ranges, *row_read(groups.rows, columns).ranges]
         whole = as_requests(groups.reader, replace(own, ranges=both))
-        is_small = whole.size_bytes <= own.size_bytes * READ_RATIO_MAX
+        spare_bytes = max(own.size_bytes * SPARE_SHARE, request_bytes_of(groups.reader))
+        is_small = whole.size_bytes <= own.size_bytes + spare_bytes
         is_narrow = not columns.line and columns.metadata is not None
         return PackRead(
             (whole if is_small or is_narrow else own).ranges,

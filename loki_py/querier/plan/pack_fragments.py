@@ -50,10 +50,14 @@ class PackReader(Protocol):
         ...
 
 
+def request_bytes_of(reader: PackReader) -> int:
+    return REQUEST_BYTES if reader.requests() else LOCAL_REQUEST_BYTES
+
+
 def as_requests(reader: PackReader, read: PackRead[T]) -> PackRead[T]:
     """Join the ranges of a read where their gap costs less than a request."""
-    gap_bytes_max = REQUEST_BYTES if reader.requests() else LOCAL_REQUEST_BYTES
-    return PackRead(coalesce(read.ranges, gap_bytes_max=gap_bytes_max), read.decode)
+    ranges = coalesce(read.ranges, gap_bytes_max=request_bytes_of(reader))
+    return PackRead(ranges, read.decode)
 
 
 def read_now(reader: PackReader, ref: PackRef, read: PackRead[T]) -> T:

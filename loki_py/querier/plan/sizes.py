@@ -22,7 +22,7 @@ BATCH_ROWS = 32_768
 SHAPED_ROWS = 150_000
 """The target rows of a batch: for evaluation, and for the step of shapes."""
 
-LIMITED_RATIO = 8
+LIMITED_RATIO = 32
 """A batch of packs is this much larger if only its first rows by time are copied."""
 
 
@@ -57,8 +57,11 @@ def share_of_reading(leaf: LeafScan, task: ScanTask) -> float:
         is_of_peer = task.access is AccessPath.REMOTE or isinstance(rows, PeerFragment)
         joins = leaf.evaluator.shortcuts.of_parts is not None and not is_of_peer
     share = size_of(task) if joins else math.inf
-    is_limited = 0 < task.columns.limit < BATCH_ROWS / LIMITED_RATIO
-    return share / LIMITED_RATIO if is_limited else share
+    if not (joins and isinstance(rows, RowGroups) and task.columns.limit):
+        return share
+    # Only the timestamps of all rows are decoded, but all of their bytes are fetched.
+    ratio = min(LIMITED_RATIO, max(BATCH_ROWS / task.columns.limit, 1))
+    return max(share / ratio, rows.stored_bytes / (2 * TASK_LINE_BYTES))
 
 
 def size_of(task: ScanTask) -> float:

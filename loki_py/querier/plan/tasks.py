@@ -62,6 +62,18 @@ class LeafScan:
     def stops_early(self) -> bool:
         return self.early_stop is not None
 
+    @property
+    def is_ordered(self) -> bool:
+        """Whether the result may depend on the order of rows with equal timestamps."""
+        if self.evaluator.shortcuts.from_rollups:
+            return False
+        return self.scan.shapes is None or self.scan.shapes.is_ordered
+
+    def is_enough(self, bound: float) -> bool:
+        """Return whether rows from this `bound_of` on cannot change the result."""
+        bound_ns = int(-bound if self.scan.newest_first else bound)
+        return self.early_stop is not None and self.early_stop.enough(bound_ns)
+
     def bound_of(self, fragment: Fragment) -> int:
         """Return the sort key of a fragment: its newest or oldest timestamp."""
         return -fragment.max_ns if self.scan.newest_first else fragment.min_ns
