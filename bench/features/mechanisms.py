@@ -31,11 +31,10 @@ from bench.workloads.reference import Lines, Samples, difference
 from launcher.cluster import LocalCluster
 
 CACHES = ("result_cache", "refreshes")
-RATIO_MIN = 1.25
+LOSS_SHARE_MIN = 0.25
 LOSS_S_MIN = 0.01
+CANDIDATES = 3
 REFRESHES = 3
-RETENTION = {"compactor.retention_enabled": "true"}
-RETENTION["limits_config.retention_period"] = "9000h"
 ALL = '{service_name=~".+"}'
 
 
@@ -44,12 +43,18 @@ def further_queries(run: mixed.Run) -> Iterator[Query]:
     logs = run.workload
     errors = f'{ALL} | detected_level=~"error|fatal"'
     yield Query.over(logs, "newest_errors", errors, Lines())
+    yield Query.over(logs, "ids_by_prefix", f'{ALL} | trace_id=~"abc.*"', Lines())
     for name, step_s, logql in (
         ("errors_by_level", 300, f'sum(count_over_time({errors} |= "a" [300s]))'),
         ("rate_by_service", 300, f"sum by (service_name) (rate({ALL} [300s]))"),
         ("rate_in_short_steps", 14, f"sum by (service_name) (rate({ALL} [14s]))"),
     ):
         yield Query.over(logs, name, logql, Samples(step_s))
+
+
+def _loss_of(on_s: float, off_s: float) -> float:
+    """Return the lost time, relative to the least that justifies a mechanism."""
+    return (off_s - on_s) / max(LOSS_SHARE_MIN * on_s, LOSS_S_MIN)
 
 
 @dataclass(frozen=True)
@@ -67,39 +72,41 @@ class Servers:
                 connection.send(names)
                 connection.recv()
 
-    def timed(self, query: Query, *off: str) -> tuple[float, object]:
+    def timed(self, query: Query, *off: str) -> tuple[float, bytes]:
         self.switch_off(*off)
-        seconds = []
-        for _ in range(self.run.args.repeat):
-            began_s = time.perf_counter()
-            body = self.store.send(query)
-            seconds.append(time.perf_counter() - began_s)
-        return statistics.median(seconds), query.reference.parsed(body)
+        began_s = time.perf_counter()
+        body = self.store.send(query)
+        return time.perf_counter() - began_s, body
 
     def measure_queries(self) -> None:
-        names = [name for name in self.run.args.off if name not in CACHES]
-        found = {name: [] for name in names}
-        for query in self.run.queries:
-            self.timed(query)
-            on_s, expected = self.timed(query)
-            for name in names:
-                off_s, result = self.timed(query, name)
-                if off_s > RATIO_MIN * on_s:  # unless the machine has become slower
-                    on_s = self.timed(query)[0]
-                is_estimate = query.kind == "insight"
-                problem = difference(result, expected, is_estimate=is_estimate)
-                pays = off_s >= max(RATIO_MIN * on_s, on_s + LOSS_S_MIN)
-                found[name].append((problem, pays, off_s / on_s, query.name, on_s))
-        for name, each in found.items():
-            problem, pays, ratio, query_name, on_s = max(each)
-            self._report(name, query_name, on_s, ratio, pays=pays, problem=problem)
+        """Try each query once; then repeat those that seem to lose most, in turns."""
+        queries = self.run.queries
+        on = [min(self.timed(query) for _ in range(2)) for query in queries]
+        for name in (name for name in self.run.args.off if name not in CACHES):
+            tried, problems = [], []
+            for number, query in enumerate(queries):
+                (on_s, body), (off_s, off_body) = on[number], self.timed(query, name)
+                tried.append((_loss_of(on_s, off_s), number))
+                if query.kind != "insight":  # its sample depends on what is read
+                    results = map(query.reference.parsed, (off_body, body))
+                    problems.append(difference(*results))
+            worst = [queries[number] for _, number in sorted(tried)[-CANDIDATES:]]
+            loss, query, on_s, off_s = max(self._repeated(each, name) for each in worst)
+            problem = max(problems, default="")
+            self._report(name, query, on_s, off_s, pays=loss >= 1, problem=problem)
+
+    def _repeated(self, query: Query, name: str) -> tuple[float, str, float, float]:
+        turns = range(self.run.args.repeat)
+        pairs = [(self.timed(query)[0], self.timed(query, name)[0]) for _ in turns]
+        on_s, off_s = map(statistics.median, zip(*pairs, strict=True))
+        return _loss_of(on_s, off_s), query.name, on_s, off_s
 
     def measure_dashboard(self, name: str) -> None:
         on_s = self._refreshed_cpu_s(0)
         for number, cache in enumerate(CACHES, 1):
             if cache in self.run.args.off:
-                ratio = self._refreshed_cpu_s(number, cache) / on_s
-                self._report(cache, name, on_s, ratio, pays=ratio >= RATIO_MIN)
+                off_s = self._refreshed_cpu_s(number, cache)
+                self._report(cache, name, on_s, off_s, pays=_loss_of(on_s, off_s) >= 1)
 
     def _refreshed_cpu_s(self, number: int, *off: str) -> float:
         """Return the CPU of one refresh of all metric panels, each by one step."""
@@ -122,8 +129,8 @@ class Servers:
         url = f"{self.store.url}{query.path}?{urllib.parse.urlencode(query.params)}"
         request(url, headers={"X-Scope-OrgID": TENANTS["json"]})
 
-    def _report(self, off: str, query: str, on_s: float, ratio: float, **more) -> None:
-        times = {"on_ms": round(1e3 * on_s, 1), "off_ms": round(1e3 * on_s * ratio, 1)}
+    def _report(self, off: str, query: str, on_s: float, off_s: float, **more) -> None:
+        times = {"on_ms": round(1e3 * on_s, 1), "off_ms": round(1e3 * off_s, 1)}
         self.run.report(state=self.state, off=off, query=query, **times, **more)
 
 
@@ -143,9 +150,12 @@ def measure_disk(run: mixed.Run) -> None:
         with run.started(settings) as store:
             store.compact()
             measure(run, "disk", store)
-        with run.started(settings | RETENTION) as store:
+        # The dashboard's range begins before the oldest line that queries may read.
+        lookback_s = (time.time_ns() - run.workload.start_ns) // NS_PER_S - 600
+        settings["limits_config.max_query_lookback"] = f"{lookback_s}s"
+        with run.started(settings) as store:
             servers = Servers(run, "disk", store, [store.pid])
-            servers.measure_dashboard("dashboard_with_retention")
+            servers.measure_dashboard("dashboard_beyond_lookback")
 
 
 def measure_unflushed(run: mixed.Run) -> None:
@@ -178,7 +188,7 @@ def measure_cluster(run: mixed.Run) -> None:
 
 def main() -> int:
     parser = mixed.workload_parser(__doc__)
-    parser.set_defaults(repeat=3)
+    parser.set_defaults(repeat=5)
     states = "unflushed", "hot", "disk", "bucket", "cluster"
     parser.add_argument("--states", **some_of(*states))
     parser.add_argument("--off", **some_of(*switches.REPLACEMENTS))

@@ -44,7 +44,6 @@ from loki_py.querier.memory import QueryMemory, Reservation
 from loki_py.querier.meter import Meter, current_meter
 from loki_py.querier.metrics import QueryMetrics
 from loki_py.querier.plan.explain import LeafPlan, steps_of
-from loki_py.querier.plan.planner import plan_of
 from loki_py.querier.plan.tasks import LeafScan
 from loki_py.querier.refreshes import Refresh, refresh_of
 from loki_py.querier.requests import (
@@ -394,7 +393,7 @@ class Querier:
         sharded = self._shards.scanner() if self._shards and is_shardable else None
 
         def plan_and_execute() -> None:
-            plans = [plan_of(leaf, each, run.stats) for each in selected.tenants]
+            plans = [*map(run.plan, selected.tenants)]
             if sharded:
                 sharded(run, plans[0])
             else:

@@ -160,6 +160,10 @@ class FragmentGroup(Fragment):
     members: Sequence[Fragment]
 
     @property
+    def is_local(self) -> bool:  # type: ignore[override]
+        return self.members[0].is_local
+
+    @property
     def streams(self) -> Sequence[LabelSet]:
         return self.members[0].streams
 

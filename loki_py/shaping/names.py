@@ -9,11 +9,12 @@ TELLING_WORDS = (
     "duration latency took elapsed ms millis micros seconds rt responsetime",
     "method route endpoint operation handler action event path uri",
     "bytes size length error err type kind",
+    "session user customer account client tenant",
 )
 """Words in the names of such fields, in order of rank."""
 
 UNTELLING = len(TELLING_WORDS)
-"""The rank of all other names, and of those that end in `id`."""
+"""The rank of all other names. Of the ids, only those of the last rank are telling."""
 
 NAME_CHARS_MAX = 64
 """Only the end of a longer name counts."""
@@ -32,6 +33,7 @@ def rank_of(name: str) -> int:
 def _rank_of(name: str) -> int:
     words = [word.lower() for word in _WORD.findall(name)]
     if words[-1:] == ["id"]:
-        return UNTELLING
+        is_telling = _RANKS.get("".join(words[-2:-1])) == UNTELLING - 1
+        return UNTELLING - is_telling
     pairs = map("".join, pairwise(words))
     return min((_RANKS.get(w, UNTELLING) for w in (*words, *pairs)), default=UNTELLING)

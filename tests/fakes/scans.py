@@ -1,14 +1,12 @@
 """Plan and run one leaf over given fragments, as the querier does."""
 
 from concurrent.futures import Executor, Future
-from dataclasses import replace
 
 from loki_py.model.tombstones import NO_TOMBSTONES
 from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.leaf_run import LeafRun, Threads
 from loki_py.querier.plan.footers import Footers
 from loki_py.querier.plan.pack_fragments import PackFragment
-from loki_py.querier.plan.planner import plan_of
 from loki_py.querier.plan.tasks import LeafScan, TenantFragments
 from loki_py.scan.evaluators import Shortcuts
 from loki_py.scan.spec import ReadStats, Scan
@@ -78,7 +76,7 @@ def run_leaf(
     context = context or QueryContext("t", explain=True)
     run = LeafRun(leaf, context, threads or inline_threads(Inline()))
     found = TenantFragments(recent, packs, tombstones, caches=caches)
-    run.scan([plan_of(leaf, found, run.stats)])
+    run.scan([run.plan(found)])
     return run
 
 
@@ -91,5 +89,4 @@ def batches_of(fragments, scan=ALL, stats=None, **how):
 
 def opened(pack):
     """Return the row groups of a `PackFragment`. Blocking."""
-    footer = Footers().footer_of(pack.reader, pack.ref)
-    return pack.with_rows(replace(pack, footer=footer).chunks().selection)
+    return pack.with_rows(Footers().opened(pack).chunks().selection)

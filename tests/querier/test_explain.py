@@ -96,3 +96,23 @@ async def test_plan_of_a_repeated_query_shows_result_cache_hits(stats_for):
 async def test_there_is_no_plan_unless_it_is_requested(stats_for):
     assert "plan" not in await stats_for('{app="a0"}', explain=False)
     assert (await stats_for("1 + 1"))["plan"] == []
+
+
+async def test_plan_lists_the_steps_that_ran_with_their_rows_and_requests(stats_for):
+    [leaf] = (await stats_for('sum(rate({app="a0"} |= "odd=1" [1m]))'))["plan"]
+
+    ran = [
+        tuple(map(step.get, ("step", "rowsIn", "rowsOut", "requests")))
+        for step in leaf["pipeline"]
+    ]
+    assert ran == [
+        ("replicas", 200, 100, 2),
+        ("footers", 100, 100, 0),
+        ("time range", 100, 100, 0),
+        ("split", 100, 100, 0),
+        ("cache", 100, 100, 0),
+        ("shapes", 100, 50, 1),
+        ("evaluate", 50, 50, 0),
+    ]
+    assert all(step["seconds"] > 0 for step in leaf["pipeline"])
+    assert [*plan_lines([leaf])][7].split()[:4] == ["shapes", "100", "50", "1"]

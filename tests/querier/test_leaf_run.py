@@ -20,12 +20,10 @@ from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.evaluation import SLICE_ROWS_FIRST_BY_LINE
 from loki_py.querier.exec.executor import CALLS_MIN, QueryExecutor
 from loki_py.querier.exec.leaf_run import (
-    INLINE_ROWS_MAX,
     PEER_ROW_BYTES,
 )
 from loki_py.querier.limits import QueryLimitExceeded
 from loki_py.querier.memory import QueryMemory, Reservation
-from loki_py.querier.plan.coalesce import LOCAL_ROWS
 from loki_py.querier.plan.sizes import BATCH_ROWS, TASK_LINE_BYTES
 from loki_py.scan.evaluators import Shortcuts
 from loki_py.scan.spec import TIMES_ONLY, ReadStats, Scan
@@ -34,7 +32,7 @@ STREAMS = [LabelSet.of({"app": "api"})]
 NEWEST = Scan((), 0, 10**7, TIMES_ONLY)
 OLDEST = replace(NEWEST, newest_first=False)
 LINES = Scan((), 0, 10**7)
-LARGE = INLINE_ROWS_MAX + 1
+LARGE = BATCH_ROWS
 
 
 def at(start_ns, rows=10, kind=Recorded):
@@ -82,12 +80,12 @@ def run(executor):
 @pytest.mark.parametrize("kind", [Recorded, OfPeer])
 @pytest.mark.parametrize(("scan", "order"), [(NEWEST, "9741"), (OLDEST, "1479")])
 def test_partial_results_are_added_in_the_order_of_the_scan(run, kind, scan, order):
-    evaluator = Newest()
+    evaluator = Batches()
 
-    done = run([at(n * 10, kind=kind) for n in (4, 9, 1, 7)], evaluator, scan)
+    done = run([at(n * LARGE, LARGE, kind) for n in (4, 9, 1, 7)], evaluator, scan)
 
-    assert evaluator.added[::10] == [int(n) * 10 + 9 for n in order]
-    assert done.stats.head_rows == 40
+    assert [b.timestamp_ns[0] // LARGE for b in evaluator.added] == [*map(int, order)]
+    assert done.stats.head_rows == 4 * LARGE
 
 
 def test_a_leaf_without_fragments_ends_at_once(run):
@@ -123,12 +121,10 @@ def test_small_local_fragments_are_evaluated_together(run):
     evaluator = Newest()
     evaluator.by_line = False
 
-    done = run(
-        [at(n * 1_000, 1_000) for n in range(LOCAL_ROWS // 500)], evaluator, LINES
-    )
+    run([at(n * 1_024, 1_024) for n in range(BATCH_ROWS // 512)], evaluator, LINES)
 
-    assert (done.tasks_count, evaluator.mapped) == (2, 2)
-    assert sorted(evaluator.added) == list(range(2 * LOCAL_ROWS))
+    assert evaluator.mapped == 2
+    assert sorted(evaluator.added) == list(range(2 * BATCH_ROWS))
 
 
 @pytest.mark.parametrize(("line_bytes", "batches"), [(1, 2), (TASK_LINE_BYTES // 2, 4)])

@@ -106,3 +106,8 @@ def test_service_for_which_nothing_pays_gets_no_shapes():
     footer = opened(written(batch_of(rows))[0]).footer
 
     assert (footer.shapes, footer.knows_shapes) == ([], True)
+
+
+@pytest.mark.parametrize("name", ["session", "user_id", "customerId", "client_ip"])
+def test_names_of_who_sent_a_request_are_telling_but_other_ids_are_not(name):
+    assert rank_of("status") < rank_of(name) < rank_of("error_id") == rank_of("id")

@@ -8,44 +8,50 @@ names the mechanisms that are off from then on.
 
 import os
 import threading
-from dataclasses import replace
 from multiprocessing.connection import Listener
 from pathlib import Path
 from unittest import mock
 
-PLANNER = "loki_py.querier.plan.planner"
+QUERIER = "loki_py.querier"
+PLAN = f"{QUERIER}.plan"
 
 
 def _returns(value: object):
     return lambda *_, **__: value
 
 
-def _without_shortcut(name: str):
-    def get(planner):
-        return replace(planner._leaf.evaluator.shortcuts, **{name: None})
+def _without_step(name: str) -> tuple[str, object]:
+    return f"{PLAN}.{name}.takes", _returns(False)
 
-    return f"{PLANNER}.Planner._shortcuts", property(get, _returns(None))
+
+def _without_shortcut(name: str) -> tuple[str, object]:
+    def shortcuts(**given: object):
+        from loki_py.scan.evaluators import Shortcuts  # noqa: PLC0415
+
+        return Shortcuts(**given | {name: None})
+
+    return "Shortcuts", shortcuts
 
 
 REPLACEMENTS = {
     "rollups": _without_shortcut("from_rollups"),
     "timestamps": _without_shortcut("from_times"),
     "runs": _without_shortcut("from_runs"),
-    "bloom_filters": (f"{PLANNER}.Planner._bloom_query_of", _returns(None)),
-    "first_keys": (f"{PLANNER}.FIRST_KEYS", 1_000),
-    "levels": (f"{PLANNER}.with_levels", lambda groups, *_: groups.rows),
-    "shapes": (f"{PLANNER}.Planner._shapes", None),
-    "shapes_with_footer": (f"{PLANNER}.Planner._ahead_bytes_of", _returns(0)),
-    "sidecars": (f"{PLANNER}.hot_flushes_of", lambda recent: ([], recent)),
-    "metadata_filter": (
-        f"{PLANNER}.with_pushdown",
-        lambda task, groups, _: replace(task, fragment=groups),
-    ),
-    "line_search": (f"{PLANNER}.with_search", lambda scan: scan.columns),
-    "result_cache": ("loki_py.querier.result_cache.ResultCache.of_leaf", _returns(None)),
-    "refreshes": ("loki_py.querier.service.refresh_of", _returns(None)),
-}  # fmt: skip
+    "bloom_filters": (f"{PLAN}.prune.Prune.query_of", _returns(None)),
+    "levels": _without_step("prune.Levels"),
+    "shapes": (f"{PLAN}.shapes.Shapes.is_useful", _returns(None)),
+    "metadata_filter": _without_step("metadata_filter.MetadataFilter"),
+    "line_search": (f"{PLAN}.row_filters.with_search", lambda scan: scan.columns),
+    "pack_copies": (f"{PLAN}.hot_tier.CopyReader", _returns(None)),
+    "first_rows": (f"{PLAN}.flush_rows.FIRST_ROWS_RATIO", 0),
+    "searched_blocks": (f"{PLAN}.hot_tier.SEARCHED_RATIO_MAX", 0),
+    "result_cache": (f"{QUERIER}.result_cache.ResultCache.of_leaf", _returns(None)),
+    "refreshes": (f"{QUERIER}.service.refresh_of", _returns(None)),
+}
 """For each mechanism, a name in the source and the value that disables it."""
+
+EVALUATORS = ("loki_py.logql.exec.range_leaf", f"{QUERIER}.metadata.volume")
+"""The modules in which a name without a module is replaced."""
 
 
 def _serve(listener: Listener) -> None:
@@ -53,7 +59,9 @@ def _serve(listener: Listener) -> None:
         with listener.accept() as connection:
             mock.patch.stopall()
             for name in connection.recv():
-                mock.patch(*REPLACEMENTS[name], create=True).start()
+                target, value = REPLACEMENTS[name]
+                for module in [""] if "." in target else EVALUATORS:
+                    mock.patch(f"{module}.{target}".lstrip("."), value).start()
             connection.send(None)
 
 

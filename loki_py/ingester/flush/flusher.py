@@ -6,10 +6,10 @@ exist twice at worst, and reading drops duplicates. Packs and index file are sto
 under the day of the flush's newest entry, so finding them does not depend on the
 ingester's clock. Each object is looked up after its upload, before the next step.
 
-The rows of a pack are sorted by stream and time, and streams by service and their newest
-entry. So a service's newest lines are in few row groups. A pack is written in slices
-that are small enough to sort in memory. A slice is either several adjacent streams or a
-time span of one large stream.
+The rows of a pack are sorted by stream and time, and streams by service and their
+newest entry. So a service's newest lines are in few row groups. A pack is written in
+slices that are small enough to sort in memory. A slice is either several adjacent
+streams or a time span of one large stream.
 """
 
 import errno

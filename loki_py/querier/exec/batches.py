@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 from loki_py.querier.exec.fetching import StepReads
 from loki_py.querier.plan.explain import StepCost
 from loki_py.querier.plan.flush_rows import FlushRows
+from loki_py.querier.plan.footers import Footers
 from loki_py.querier.plan.sizes import batches_of, share_of_reading
 from loki_py.querier.plan.step import Step, Tasks, Thread
 from loki_py.querier.plan.tasks import LeafScan, ScanTask
@@ -111,6 +112,8 @@ class Batch:
         assert self.reads is not None
         taken = self.taken
         self.stats.compressed_bytes += self.reads.size_bytes
+        if isinstance(self.step, Footers):
+            self.stats.packs_fetched += self.reads.requests_count
         made = self.step.apply(taken, self.reads.decoded(), self.stats)
         made_of = dict(zip(taken, made, strict=True))
         return [new for task in self.tasks for new in made_of.get(task, [task])]

@@ -23,7 +23,7 @@ from loki_py.querier.plan.pack_fragments import RowGroups, ShapedRows
 from loki_py.querier.plan.peers import ReceivedRows
 from loki_py.querier.plan.step import NO_READ, Step, Tasks
 from loki_py.querier.plan.tasks import AccessPath, LeafScan, ScanTask
-from loki_py.scan.fragments import FragmentGroup, projected
+from loki_py.scan.fragments import projected
 from loki_py.scan.spec import ReadStats
 
 SLICE_NS = 25 * NS_PER_MS
@@ -32,7 +32,7 @@ SLICE_NS = 25 * NS_PER_MS
 SLICE_ROWS_MIN, SLICE_ROWS_MAX = 512, 100_000
 SLICE_ROWS_FIRST, SLICE_ROWS_FIRST_BY_LINE = 65_536, 4_096
 """Rows per slice until the evaluation speed is measured. The smaller value applies if
-lines are evaluated one by one."""
+lines are evaluated one by one. Rows with fields for their lines are always fast."""
 
 DECODED_ROW_BYTES = 32
 """The memory of a decoded row, beside its text."""
@@ -117,8 +117,8 @@ class Evaluate(Step[SparseFile]):
         self, task: ScanTask, batch: EntryBatch, stats: ReadStats
     ) -> EntryBatch:
         """Drop the duplicate, deleted and expired rows."""
-        rows, columns = task.fragment, self._leaf.scan.columns
-        stats.units_read += len(rows.members) if isinstance(rows, FragmentGroup) else 1
+        columns = self._leaf.scan.columns
+        stats.units_read += 1
         if task.duplicates:
             batch = task.duplicates.unique(batch, task.origin, stats)
         if task.tombstones:
@@ -133,7 +133,7 @@ class Evaluate(Step[SparseFile]):
         """Evaluate the rows of some tasks together, in slices of about SLICE_NS."""
         leaf, tasks, batches = self._leaf, [*rows_of], [*rows_of.values()]
         is_reversed = leaf.stops_early and leaf.scan.newest_first
-        if leaf.stops_early:  # the first task gets all results
+        if not any(task.cache_key for task in tasks):  # the first gets all results
             tasks = tasks[:1]
         # Rows are evaluated in their order of arrival.
         rows = concat(batches[::-1] if is_reversed else batches)
@@ -159,7 +159,7 @@ class Evaluate(Step[SparseFile]):
             rows_max = parsed_rows_of(rows)
             row_bytes += PARSED_RATIO * PARSED_BYTES_MAX // rows_max
         while start < len(rows) and not self.is_over:
-            count = min(self._slice_rows, rows_max)
+            count = rows_max if rows.fields else min(self._slice_rows, rows_max)
             end = start + count if len(rows) - start >= count * 3 // 2 else len(rows)
             self._context.checkpoint()
             memory.set(id(rows), (end - start) * row_bytes)

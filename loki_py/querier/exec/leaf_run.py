@@ -24,9 +24,9 @@ from loki_py.querier.exec.evaluation import Evaluate, held_bytes_of
 from loki_py.querier.exec.fetching import StepReads
 from loki_py.querier.plan.explain import TASKS_LISTED_MAX, StepCost, StepCosts
 from loki_py.querier.plan.leading import split_leading
-from loki_py.querier.plan.planner import Plan
+from loki_py.querier.plan.planner import Plan, plan_of
 from loki_py.querier.plan.step import Step, Tasks, Thread
-from loki_py.querier.plan.tasks import AccessPath, LeafScan, ScanTask
+from loki_py.querier.plan.tasks import AccessPath, LeafScan, ScanTask, TenantFragments
 from loki_py.scan.duplicates import DuplicateFilter
 from loki_py.scan.scopes import END_NS
 from loki_py.scan.spec import ReadStats
@@ -110,6 +110,20 @@ class LeafRun:
         self._held: dict[Batch, int] = {}
         self._to_cache: dict[bytes, list[object]] = {}
         self._rows_scanned = 0.0
+
+    def plan(
+        self, found: TenantFragments, duplicates: DuplicateFilter | None = None
+    ) -> Plan:
+        """Return `plan_of` one tenant, and note what comparing replicas has cost."""
+        began_s, stats = time.perf_counter(), ReadStats()
+        plan = plan_of(self.leaf, found, stats, duplicates)
+        self.stats.add(stats)
+        if stats.packs_fetched or stats.chunks_repeated:
+            rows = sum(pack.rows_max for pack in found.packs), _rows_of(plan.packs)
+            fetched = stats.packs_fetched, stats.compressed_bytes
+            spent_s = time.perf_counter() - began_s
+            self.costs.add("replicas", StepCost(1, *rows, *fetched, spent_s))
+        return plan
 
     def scan(self, plans: Sequence[Plan]) -> None:
         """Run the plans of the query's tenants, and add their results.
@@ -278,7 +292,7 @@ class LeafRun:
         self._hold(batch, size_bytes)
         cost = StepCost(1, _rows_of(taken), 0, reads.requests_count, reads.size_bytes)
         self.costs.begin(batch.step.name, cost)
-        with self.scan_bytes.counting(batch.step.reads_rows):
+        with self.scan_bytes.counting(reads_rows=batch.step.reads_rows):
             reads.start()
         batch.is_fetching = True
         self._started.add(batch)

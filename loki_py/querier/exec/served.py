@@ -27,7 +27,6 @@ from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.exec.leaf_run import LeafRun
 from loki_py.querier.memory import QueryMemory, Reservation
 from loki_py.querier.plan.pack_caches import PackCaches
-from loki_py.querier.plan.planner import plan_of
 from loki_py.querier.plan.tasks import LeafScan, TenantFragments
 from loki_py.querier.result_cache import ResultCache
 from loki_py.querier.sources.catalog import Sources
@@ -106,7 +105,7 @@ class ServedLeaves:
             samples = _Samples(context.memory, leaf.evaluator.bytes_of)
             add = None if isinstance(plan, LogPlan) else samples.add
             run = LeafRun(leaf, context, threads, add)
-            run.scan([plan_of(leaf, found, run.stats, duplicates)])
+            run.scan([run.plan(found, duplicates)])
             # Send only now: a scan that runs out of memory starts again.
             if isinstance(plan, LogPlan):
                 for rows in plan.leaf.evaluator.collected():

@@ -60,7 +60,7 @@ class StepCosts:
         self.add(name, StepCost(rows_out=rows_out, seconds=now_s - since_s))
 
     def add(self, name: str, more: StepCost) -> None:
-        cost = self.by_name[name]
+        cost = self.by_name.setdefault(name, StepCost())
         for key in StepCost.__slots__:
             setattr(cost, key, getattr(cost, key) + getattr(more, key))
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from typing import TypeAlias, cast
+from typing import cast
 
 from loki_py.chunks.pack.byte_ranges import Fetched, PackRead
 from loki_py.chunks.pack.footer import PackFooter
@@ -19,17 +19,13 @@ from loki_py.storage.fetch import REQUESTS_MAX
 PACKS_MAX = REQUESTS_MAX
 """A batch has as many packs as can be opened at once."""
 
-_FooterRead: TypeAlias = PackRead[tuple[PackFooter, bool]]
-
 
 def share_of_pack(task: ScanTask) -> float:
     pack = task.fragment
     return pack.weight / PACKS_MAX if isinstance(pack, PackFragment) else 0
 
 
-class Footers(Step[tuple[PackFooter, bool]]):
-    """Gives each pack its footer. A read tells whether it had to be fetched."""
-
+class Footers(Step[PackFooter]):
     name = "footers"
     takes_leading = True
 
@@ -42,20 +38,20 @@ class Footers(Step[tuple[PackFooter, bool]]):
     def share_of(self, task: ScanTask) -> float:
         return share_of_pack(task)
 
-    def reads_of(self, tasks: Tasks) -> list[_FooterRead]:
+    def reads_of(self, tasks: Tasks) -> list[PackRead[PackFooter]]:
         packs = (cast("PackFragment", task.fragment) for task in tasks)
         return [self._read_of(pack.reader, pack.ref) for pack in packs]
 
     def apply(
-        self, tasks: Tasks, found: Sequence[tuple[PackFooter, bool]], stats: ReadStats
+        self, tasks: Tasks, found: Sequence[PackFooter], _: ReadStats
     ) -> Iterator[Tasks]:
-        for task, (footer, was_fetched) in zip(tasks, found, strict=True):
-            stats.packs_fetched += was_fetched
+        for task, footer in zip(tasks, found, strict=True):
             yield [task.of(replace(cast("PackFragment", task.fragment), footer=footer))]
 
-    def footer_of(self, reader: PackReader, ref: PackRef) -> PackFooter:
+    def opened(self, pack: PackFragment) -> PackFragment:
         """Open one pack on this thread. Raises: DataUnreadable, Unavailable."""
-        return read_now(reader, ref, self._read_of(reader, ref))[0]
+        read = self._read_of(pack.reader, pack.ref)
+        return replace(pack, footer=read_now(pack.reader, pack.ref, read))
 
     def footers_of(
         self, reader: PackReader, refs: Sequence[PackRef], stats: ReadStats
@@ -66,9 +62,9 @@ class Footers(Step[tuple[PackFooter, bool]]):
         """
         reads = [self._read_of(reader, ref) for ref in refs]
 
-        def footer_of(ref: PackRef, read: _FooterRead) -> PackFooter | None:
+        def footer_of(ref: PackRef, read: PackRead[PackFooter]) -> PackFooter | None:
             with suppress(DataUnreadable):
-                return read_now(reader, ref, read)[0]
+                return read_now(reader, ref, read)
             return None
 
         stats.packs_fetched += sum(len(read.ranges) for read in reads)
@@ -76,17 +72,17 @@ class Footers(Step[tuple[PackFooter, bool]]):
         pool = reader.requests() if any(read.ranges for read in reads) else None
         return [*(pool.map if pool else map)(footer_of, refs, reads)]
 
-    def _read_of(self, reader: PackReader, ref: PackRef) -> _FooterRead:
+    def _read_of(self, reader: PackReader, ref: PackRef) -> PackRead[PackFooter]:
         if cached := self._use.get(reader.caches.packs, ref.key):
-            return PackRead((), lambda _: (cached, False))
+            return PackRead((), lambda _: cached)
         tail = ref.object_bytes - ref.footer_bytes, ref.footer_bytes
 
-        def decode(fetched: Fetched) -> tuple[PackFooter, bool]:
+        def decode(fetched: Fetched) -> PackFooter:
             data = fetched.slice(*tail)
             footer = PackFooter.decode(data, object_bytes=ref.object_bytes)
             footer.drop_chunks()
             self._use.put(reader.caches.packs, ref.key, footer)
-            return footer, True
+            return footer
 
         return PackRead([tail], decode)
 

@@ -15,7 +15,7 @@ from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups
 from loki_py.querier.plan.step import Tasks
 from loki_py.querier.plan.tasks import LeafScan, ScanTask
 
-PACKS_MARGIN = 8
+PACKS_MARGIN = 2
 """Packs are opened for this multiple of the rows, because each round costs requests."""
 
 _Floats = npt.NDArray[np.float64]

@@ -1,6 +1,6 @@
-"""The step that gets partial results, or else rows, from other ingesters."""
+"""The steps that get partial results, or else rows, from other ingesters."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import cast
 
@@ -9,8 +9,38 @@ from loki_py.errors import CorruptData
 from loki_py.model.batch import EntryBatch
 from loki_py.querier.plan.step import Step, Tasks, Thread
 from loki_py.querier.plan.tasks import AccessPath, LeafScan, ScanTask
-from loki_py.scan.fragments import BatchFragment, FragmentGroup
+from loki_py.scan.fragments import BatchFragment, Fragment, FragmentGroup
 from loki_py.scan.spec import Columns, ReadStats
+
+CALL_ROWS = 1_500_000
+"""The row target for one call, limited so that a cancelled query stops soon."""
+
+
+class JoinCalls(Step[None]):
+    """Joins the fragments that one peer evaluates into `FragmentGroup`s.
+
+    It does so even if the scan may stop early, because the peer reads a group with
+    several threads, and stops early by itself.
+    """
+
+    name = "calls"
+    thread = Thread.COORDINATOR
+
+    def takes(self, task: ScanTask) -> bool:
+        return task.access is AccessPath.REMOTE
+
+    def apply(self, tasks: Tasks, _: object, _stats: ReadStats) -> list[Tasks]:
+        groups: dict[ScanTask, list[Fragment]] = {}
+        last: dict[Hashable, tuple[ScanTask, int, str]] = {}
+        for task in tasks:
+            key = cast("PeerFragment", task.fragment).call_key
+            first, rows, origin = last.get(key, (task, 0, ""))
+            # A peer can read the packs of a flush only if one call has all its rows.
+            if rows >= CALL_ROWS and task.origin != origin:
+                first, rows = task, 0
+            groups.setdefault(first, []).append(task.fragment)
+            last[key] = first, rows + task.fragment.rows_max, task.origin
+        return [[t.of(FragmentGroup(groups[t]))] if t in groups else [] for t in tasks]
 
 
 @dataclass(frozen=True, slots=True)

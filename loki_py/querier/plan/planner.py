@@ -6,13 +6,12 @@ from typing import Any, cast
 
 from loki_py.model.label_policy import Restrictions
 from loki_py.querier.plan.cached import Cached
-from loki_py.querier.plan.coalesce import Coalesce
 from loki_py.querier.plan.flush_rows import tasks_of_recent
 from loki_py.querier.plan.footers import Footers, TimeRange
 from loki_py.querier.plan.hot_tier import HotTier
 from loki_py.querier.plan.metadata_filter import MetadataFilter
 from loki_py.querier.plan.pack_fragments import PackFragment
-from loki_py.querier.plan.peers import Peers
+from loki_py.querier.plan.peers import JoinCalls, Peers
 from loki_py.querier.plan.prune import Levels, Prune
 from loki_py.querier.plan.replicas import without_copies
 from loki_py.querier.plan.rollups import Rollups
@@ -88,7 +87,7 @@ def plan_of(
         Levels(leaf.scan),  # drop the rows whose rollups lack a level
         Split(leaf, filters, shapes),  # make tasks of a good size, with their filters
         Cached(leaf, found),  # reuse the partial results of earlier queries
-        Coalesce(leaf),  # join the small tasks of ingesters
+        JoinCalls(),  # ask each peer once for many fragments
     ]
     overlaps = filters.duplicates.overlaps if filters.duplicates else None
     return Plan(

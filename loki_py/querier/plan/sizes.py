@@ -10,7 +10,7 @@ from typing import cast
 import numpy as np
 
 from loki_py.cluster.peer_fragments import PeerFragment
-from loki_py.querier.plan.pack_fragments import RowGroups
+from loki_py.querier.plan.pack_fragments import RowGroups, ShapedRows
 from loki_py.querier.plan.step import Tasks
 from loki_py.querier.plan.tasks import AccessPath, LeafScan, ScanTask
 
@@ -20,7 +20,10 @@ searches the lines or does not read them, and half as many in a small pack."""
 
 BATCH_ROWS = 32_768
 SHAPED_ROWS = 150_000
-"""The target rows of a batch: for evaluation, and for the step of shapes."""
+"""The target rows of a batch: with lines, and with shapes in their place."""
+
+SEARCHED_RATIO = 4
+"""A batch is this much larger if its lines are searched in place."""
 
 LIMITED_RATIO = 32
 """A batch of packs is this much larger if only its first rows by time are copied."""
@@ -54,8 +57,7 @@ def share_of_reading(leaf: LeafScan, task: ScanTask) -> float:
         may_repeat = task.columns.limit and task.duplicates
         joins = isinstance(rows, RowGroups) and not may_repeat
     else:
-        is_of_peer = task.access is AccessPath.REMOTE or isinstance(rows, PeerFragment)
-        joins = leaf.evaluator.shortcuts.of_parts is not None and not is_of_peer
+        joins = not (task.access is AccessPath.REMOTE or isinstance(rows, PeerFragment))
     share = size_of(task) if joins else math.inf
     if not (joins and isinstance(rows, RowGroups) and task.columns.limit):
         return share
@@ -67,10 +69,13 @@ def share_of_reading(leaf: LeafScan, task: ScanTask) -> float:
 def size_of(task: ScanTask) -> float:
     """Return the work of evaluating a task, relative to that of a full batch."""
     rows = task.fragment
+    if isinstance(rows, ShapedRows) and not rows.exact:
+        return rows.rows_max / SHAPED_ROWS
     size_bytes: float = rows.line_bytes_max if task.access is AccessPath.LINES else 0
     if isinstance(rows, RowGroups):
         size_bytes = max(size_bytes, rows.stored_bytes)
-    return max(size_bytes / TASK_LINE_BYTES, rows.rows_max / BATCH_ROWS)
+    size = max(size_bytes / TASK_LINE_BYTES, rows.rows_max / BATCH_ROWS)
+    return size / SEARCHED_RATIO if rows.is_local and task.columns.search else size
 
 
 def batches_of(

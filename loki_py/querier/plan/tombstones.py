@@ -5,7 +5,6 @@ rows and filter them; they read all columns if a delete request has a predicate.
 """
 
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 
 import numpy as np
 
@@ -107,8 +106,7 @@ def live_streams(found: TenantFragments) -> StreamList:
     for fragment, matched in doubtful:
         parts: Sequence[Fragment] = [fragment]
         if isinstance(fragment, PackFragment) and is_open(fragment):
-            footer = footers.footer_of(fragment.reader, fragment.ref)
-            rows = replace(fragment, footer=footer).chunks().selection
+            rows = footers.opened(fragment).chunks().selection
             parts = [*map(fragment.with_rows, rows.split(CHECKED_LINE_BYTES))]
         for part in filter(is_open, parts):
             batch = part.read(tombstones.columns_for(TIMES_ONLY), stats)

@@ -50,7 +50,7 @@ class ScanBytes:
     size_bytes: int = 0
 
     @contextmanager
-    def counting(self, reads_rows: bool, /) -> Iterator[None]:  # noqa: FBT001
+    def counting(self, *, reads_rows: bool) -> Iterator[None]:
         """Count the reads that start in the block, if they are of rows."""
         token = current_scan.set(self if reads_rows else None)
         try:

@@ -24,8 +24,8 @@ from loki_py.logql.exec.range_leaf import RangePartial
 from loki_py.logql.exec.summaries import SampleBlock
 from loki_py.logql.parser import parse
 from loki_py.model.results import Streams
-from loki_py.querier.plan.coalesce import REMOTE_ROWS, Coalesce
-from loki_py.querier.plan.tasks import AccessPath, LeafScan, ScanTask
+from loki_py.querier.plan.peers import CALL_ROWS, JoinCalls
+from loki_py.querier.plan.tasks import AccessPath, ScanTask
 from loki_py.scan.fragments import BatchFragment
 from loki_py.scan.scopes import ALWAYS, Scope
 from loki_py.scan.spec import ReadStats
@@ -193,7 +193,7 @@ def grouped(fragments):
         ScanTask(each, str(number), access=AccessPath.REMOTE)
         for number, each in enumerate(fragments)
     ]
-    made = Coalesce(LeafScan(None, None)).apply(tasks, (), ReadStats())
+    made = JoinCalls().apply(tasks, (), ReadStats())
     return [task.fragment for each in made for task in each]
 
 
@@ -210,7 +210,7 @@ async def test_many_fragments_are_evaluated_in_few_calls():
         large = [
             replace(
                 fragment,
-                desc=msgspec.structs.replace(fragment.desc, rows_max=REMOTE_ROWS // 10),
+                desc=msgspec.structs.replace(fragment.desc, rows_max=CALL_ROWS // 10),
             )
             for fragment in fragments
         ]

@@ -18,7 +18,7 @@ from launcher.ports import free_port
 from loki_py.base.runtime.clock import SystemClock
 from loki_py.config.cache_schema import MemcachedConfig
 from loki_py.storage.cache import memcached as cache_memcached
-from loki_py.storage.cache.abc import CacheMetrics, cache_key, encode_value
+from loki_py.storage.cache.abc import CacheMetrics, ScanBytes, cache_key, encode_value
 from loki_py.storage.cache.memcached import memcached_backend
 from loki_py.storage.cache.remote import Breaker, RemoteCache
 from loki_py.storage.cache.store import CachingStore
@@ -322,3 +322,19 @@ def test_closed_cache_always_misses_and_does_not_raise(server):
         cache.put_many({KEYS[0]: b"x"})
         cache.forget(KEYS[:1])
         assert cache.get_many(KEYS[:1]) == {}
+
+
+@pytest.mark.parametrize(("share", "is_stored"), [(0.2, True), (0.3, False)])
+def test_rows_are_not_stored_once_a_scan_has_read_a_quarter_of_the_server(
+    server, share, is_stored
+):
+    with contextlib.closing(Client(("127.0.0.1", server.port))) as client:
+        size_bytes = client.stats()[b"limit_maxbytes"]
+    rows, footer = ({key: encode_value(key, b"x")} for key in KEYS[:2])
+    with cache_at(server.port, timeout="1m", max_idle_conns=1) as cache:
+        with ScanBytes(int(share * size_bytes)).counting(reads_rows=True):
+            cache.put_many(rows)
+        cache.put_many(footer)
+        until(lambda: cache.get_many([*footer]))
+
+        assert bool(cache.get_many([*rows])) == is_stored
