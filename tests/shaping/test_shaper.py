@@ -10,6 +10,7 @@ from fakes.rigs.pack_files import opened, written
 from fakes.rigs.shape_blocks import decided_share, masked, shapes_of
 
 from loki_py.shapes.masked import Detail
+from loki_py.shaping.names import rank_of
 from loki_py.shaping.outlines import outlined
 
 
