@@ -287,7 +287,7 @@ async def test_error_names_the_damaged_pack_and_other_packs_stay_readable(
     (damaged,) = [fragment for fragment in found.fragments if fragment.origin == first]
     ranges = row_read(opened(damaged).rows, Columns()).ranges
     bucket.damage(first, ranges[-1][0] + 40)
-    reader.caches.packs.clear()
+    reader.caches.objects.clear()
     found = await reader.select("t", scan())
 
     with pytest.raises(DataUnreadable, match=f"pack {first} is damaged"):
@@ -350,7 +350,7 @@ async def test_error_names_the_damaged_pack_of_several_decoded_together(bucket, 
     assert run_leaf(packs, leaf.scan, leaf.evaluator).stats.block_rows == 24
     ranges = row_read(opened(packs[1]).rows, leaf.scan.columns).ranges
     bucket.damage(packs[1].origin, ranges[-1][0] + 40)
-    reader.caches.packs.clear()
+    reader.caches.objects.clear()
 
     with pytest.raises(DataUnreadable, match=f"pack {packs[1].origin} is damaged"):
         run_leaf(packs, leaf.scan, leaf.evaluator)
@@ -464,7 +464,7 @@ async def test_entries_in_two_packs_are_returned_once(bucket, reader):
     assert stats.duplicates == 200
 
 
-@pytest.mark.parametrize(("bytes_max", "fetched"), [(1 << 30, 2), (250 << 10, 4)])
+@pytest.mark.parametrize(("bytes_max", "fetched"), [(1 << 30, 2), (1_000, 4)])
 async def test_footers_are_cached_up_to_a_size(
     bucket, clock, monkeypatch, bytes_max, fetched
 ):

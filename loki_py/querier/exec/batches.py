@@ -14,6 +14,7 @@ from loki_py.querier.plan.footers import Footers
 from loki_py.querier.plan.sizes import batches_of, share_of_reading
 from loki_py.querier.plan.step import Step, Tasks, Thread
 from loki_py.querier.plan.tasks import LeafScan, ScanTask
+from loki_py.scan.scopes import END_NS
 from loki_py.scan.spec import ReadStats
 
 
@@ -88,8 +89,10 @@ class Batch:
         return self.running is not None and self.step.thread is not Thread.CALLER
 
     @property
-    def has_packs(self) -> bool:
-        return any(t.pack or isinstance(t.fragment, FlushRows) for t in self.tasks)
+    def may_lead(self) -> bool:
+        """Whether its next step can take only the leading rows; see `plan.leading`."""
+        has_packs = any(t.pack or isinstance(t.fragment, FlushRows) for t in self.tasks)
+        return self.step.takes_leading and has_packs
 
     @property
     def taken(self) -> Tasks:
@@ -166,7 +169,7 @@ class Batch:
 def first_batches_of(steps: Steps, number: int, *parts: Tasks) -> list[Batch]:
     """Return the batches with which some tasks begin; `number` orders their ties."""
     weight = sum(task.fragment.rows_max for part in parts for task in part)
-    root = Batch(steps, (), Place(0, 0, (number,)), -1, weight)
+    root = Batch(steps, (), Place(-END_NS, 0, (number,)), 0, weight)
     return root.followed_by(*parts, at=0) if parts else []
 
 

@@ -11,14 +11,15 @@ when it is done. The leaf ends when no batch is left, or none can change its res
 
 import time
 from bisect import insort
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import Executor, Future
+from functools import partial
 from operator import attrgetter
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeAlias
 
 from loki_py.errors import DataUnreadable
 from loki_py.querier.context import QueryContext
-from loki_py.querier.exec.batches import Batch, Place, Steps, first_batches_of
+from loki_py.querier.exec.batches import Batch, Steps, first_batches_of
 from loki_py.querier.exec.division import Delegates, Division
 from loki_py.querier.exec.evaluation import Evaluate, held_bytes_of
 from loki_py.querier.exec.fetching import StepReads
@@ -26,9 +27,8 @@ from loki_py.querier.plan.explain import TASKS_LISTED_MAX, StepCost, StepCosts
 from loki_py.querier.plan.leading import split_leading
 from loki_py.querier.plan.planner import Plan, plan_of
 from loki_py.querier.plan.step import Step, Tasks, Thread
-from loki_py.querier.plan.tasks import AccessPath, LeafScan, ScanTask, TenantFragments
+from loki_py.querier.plan.tasks import AccessPath, LeafScan, TenantFragments
 from loki_py.scan.duplicates import DuplicateFilter
-from loki_py.scan.scopes import END_NS
 from loki_py.scan.spec import ReadStats
 from loki_py.storage.cache.abc import ScanBytes
 from loki_py.storage.fetch import REQUESTS_MAX
@@ -55,6 +55,7 @@ WAITING_AHEAD_MIN = 8
 """Such a leaf may read this many batches at once if their reads wait."""
 
 _PLACE = attrgetter("place")
+_Waiting: TypeAlias = "dict[Batch, Future[Any]]"
 
 
 class Threads(NamedTuple):
@@ -136,17 +137,15 @@ class LeafRun:
             parts = filter(None, (plan.recent, plan.flushes, plan.packs))
             batches += first_batches_of(steps, number, *parts)
         filters = [plan.own_duplicates for plan in plans if plan.own_duplicates]
-        for batch in self._done_batches(batches):
-            self._add_batch(batch, filters)
+        self._run(batches, partial(self._add_batch, filters=filters))
 
     def read(self, steps: Sequence[Step[Any]], tasks: Tasks) -> Tasks:
         """Take tasks through some reading steps; return the done ones, in order."""
-        batch = Batch(self._steps_of((), steps), (), Place(-END_NS, 0, ()), 0, 0)
-        done: list[ScanTask] = []
-        for each in self._done_batches(batch.followed_by(tasks, at=0)):
-            self.stats.add(each.stats)
-            done += each.tasks
-        return done
+        done: list[Batch] = []
+        self._run(first_batches_of(self._steps_of((), steps), 0, tasks), done.append)
+        for batch in done:
+            self.stats.add(batch.stats)
+        return [task for batch in done for task in batch.tasks]
 
     def add(self, name: object, partials: Sequence[object]) -> None:
         """Add the partial results of one task."""
@@ -169,68 +168,66 @@ class LeafRun:
         self.costs.expect(step.name for step in steps)
         return Steps(self.leaf, steps, len(planning))
 
-    def _done_batches(self, first: Sequence[Batch]) -> Iterator[Batch]:
-        """Yield the batches in the order of the scan, each when it is done."""
+    def _run(self, first: Sequence[Batch], take: Callable[[Batch], None]) -> None:
+        """Pass the batches to `take` in the order of the scan, each when it is done."""
         batches = self._batches = sorted(first, key=_PLACE)
         try:
             while batches and not self.leaf.is_enough(batches[0].place.bound):
                 if batches[0].error:
                     raise batches[0].error
                 if batches[0].is_done:
-                    done = batches.pop(0)
-                    yield done
+                    take(done := batches.pop(0))
                     self._hold(done, 0)
-                elif not self._advance_any():
-                    self.context.wait_for_any(self._awaited())
+                else:
+                    self.context.wait_for_any(self._advance_any())
         finally:
             self._stop()
 
-    def _awaited(self) -> "list[Future[Any]]":
-        return [each for batch in self._started if (each := batch.awaited)]
-
-    def _advance_any(self) -> bool:
-        """Start what can be started; return False if the leaf must wait first."""
+    def _advance_any(self) -> "list[Future[Any]]":
+        """Start what can be started; return what to wait for before the next call."""
         self.context.checkpoint()
-        waiting = {batch for batch in self._started if batch.awaited}
+        waiting = {batch: own for batch in self._started if (own := batch.awaited)}
         rows_ahead = 0.0
         for position, batch in enumerate(self._batches[:BATCHES_AHEAD_MAX]):
             is_idle = not (batch in waiting or batch.is_done or batch.error)
             if is_idle and (batch.running or self._is_due(batch, position, rows_ahead)):
                 try:
                     if self._advance(batch, position, rows_ahead, waiting):
-                        return True
+                        return []
                 except Exception as error:  # noqa: BLE001  raised if it is needed
-                    return self._fail(batch, error)
+                    self._fail(batch, error)
+                    return []
             rows_ahead += batch.weight
-        return not all(batch.awaited for batch in waiting)
+        return [*waiting.values()]
 
     def _advance(
-        self, batch: Batch, position: int, rows_ahead: float, waiting: set[Batch]
+        self, batch: Batch, position: int, rows_ahead: float, waiting: _Waiting
     ) -> bool:
-        """Do the next thing with a batch; return whether others have replaced it."""
+        """Do the next thing with a batch; return whether the batches have changed."""
         if batch.running:
-            return self._finish(batch, batch.running.result())
-        is_first = position < self._threads_count
+            self._finish(batch, batch.running.result())
+            return True
         has_room = sum(self._held.values()) < self.context.memory.prefetch_bytes_max
-        if not (is_first or has_room):
+        if not (has_room or position < self._threads_count):
             return False
         running = sum(each.is_computing for each in waiting)
         may_run = not position or running < RUNNING_PER_THREAD * self._threads_count
-        may_run |= batch.step.thread is Thread.CALLER
-        if batch.reads is None and not batch.is_placed:
-            if self.leaf.stops_early and batch.step.takes_leading and batch.has_packs:
-                return self._take_leading(batch, rows_ahead)
-            if batch.is_reading and not (may_run or self._division.is_alone):
-                return False
-            if batch.is_reading and self._delegate(batch):
-                waiting.add(batch)
-                return False
-        if not batch.is_fetching and not self._fetch(batch, position, waiting):
-            return False
-        if not batch.awaited and may_run and self._apply(batch, waiting):
+        is_new = batch.reads is None
+        if is_new and self.leaf.stops_early and batch.may_lead:
+            self._take_leading(batch, rows_ahead)
             return True
-        if batch.awaited or batch.running:
-            waiting.add(batch)
+        if batch.is_reading and not (batch.is_placed or self._division.is_alone):
+            if not may_run:
+                return False
+            self._delegate(batch)
+        if not (batch.running or batch.is_fetching):
+            self._fetch(batch, position, waiting)
+        if awaited := batch.running or batch.awaited:
+            waiting[batch] = awaited
+        elif batch.is_fetching and (may_run or batch.step.thread is Thread.CALLER):
+            if not (running_step := self._apply(batch, waiting)):
+                return True
+            waiting[batch] = batch.running = running_step
         return False
 
     def _is_due(self, batch: Batch, position: int, rows_ahead: float) -> bool:
@@ -253,7 +250,7 @@ class LeafRun:
         per_match = (self._rows_scanned + 1) / (matched + 1) if matched < limit else 1
         return ROWS_MARGIN * limit * per_match
 
-    def _take_leading(self, batch: Batch, rows_ahead: float) -> bool:
+    def _take_leading(self, batch: Batch, rows_ahead: float) -> None:
         """Replace a batch by its rows that are likely to be needed, and the rest."""
         count = max(self._rows_needed - rows_ahead, batch.rows_min, 1)
         unpruned = sum(task.fragment.rows_max for task in batch.tasks) / batch.weight
@@ -264,23 +261,21 @@ class LeafRun:
                 each.reads = StepReads(each.step, each.taken)
             else:
                 each.rows_min = LEADING_GROWTH * count
-        return self._replace(batch, following)
+        self._replace(batch, following)
 
-    def _delegate(self, batch: Batch) -> bool:
-        """Let a worker read a batch; return False if it stays in this process."""
+    def _delegate(self, batch: Batch) -> None:
+        """Let a worker read a batch, unless it stays in this process."""
         batch.is_placed = True
         tasks = [task for task in batch.tasks if not task.is_done]
-        if _is_cheap(tasks) or not (worker := self._division.delegate_of(tasks)):
-            return False
-        batch.running = worker.read(batch.tasks, batch.stats, batch.costs)
-        self._started.add(batch)
-        return True
+        if not _is_cheap(tasks) and (worker := self._division.delegate_of(tasks)):
+            batch.running = worker.read(batch.tasks, batch.stats, batch.costs)
+            self._started.add(batch)
 
-    def _fetch(self, batch: Batch, position: int, waiting: set[Batch]) -> bool:
-        """Start the requests of a batch; return False if there is no room for them."""
+    def _fetch(self, batch: Batch, position: int, waiting: _Waiting) -> None:
+        """Start the requests of a batch, if there is room for them."""
         in_flight = sum(len(each.reads.requests) for each in waiting if each.reads)
         if position and in_flight >= REQUESTS_MAX:
-            return False
+            return
         taken, memory = batch.taken, self.context.memory
         reads = batch.reads = batch.reads or StepReads(batch.step, taken)
         size_bytes = self._held.get(batch, 0) + reads.size_bytes
@@ -288,7 +283,7 @@ class LeafRun:
             sent = (task for task in taken if task.access is not AccessPath.REMOTE)
             size_bytes += PEER_ROW_BYTES * sum(task.fragment.rows_max for task in sent)
         if position and not memory.try_set(batch, size_bytes):
-            return False
+            return
         self._hold(batch, size_bytes)
         cost = StepCost(1, _rows_of(taken), 0, reads.requests_count, reads.size_bytes)
         self.costs.begin(batch.step.name, cost)
@@ -296,38 +291,36 @@ class LeafRun:
             reads.start()
         batch.is_fetching = True
         self._started.add(batch)
-        return True
 
-    def _apply(self, batch: Batch, waiting: set[Batch]) -> bool:
-        """Apply the step here and return True, or let another thread start on it."""
+    def _apply(self, batch: Batch, waiting: _Waiting) -> "Future[Any] | None":
+        """Apply the step here and return None, or let another thread start on it."""
         threads, thread = self._threads, batch.step.thread
         if thread is Thread.CALLER:
-            batch.running = threads.callers.submit(batch.applied)
-            return False
-        if thread is Thread.COORDINATOR or _is_cheap(batch.taken):
-            return self._finish(batch, batch.applied())
+            return threads.callers.submit(batch.applied)
         made: list[Tasks] = []
-        if self._is_alone(batch, waiting):
+        if thread is Thread.COORDINATOR or _is_cheap(batch.taken):
+            made.append(batch.applied())
+        elif not waiting and self._is_alone(batch):
             threads.run_if_free(lambda: made.append(batch.applied()))
-        if made:
-            return self._finish(batch, made[0])
-        batch.running = threads.runners.submit(batch.applied)
-        return False
+        if not made:
+            return threads.runners.submit(batch.applied)
+        self._finish(batch, made[0])
+        return None
 
-    def _is_alone(self, batch: Batch, waiting: set[Batch]) -> bool:
+    def _is_alone(self, batch: Batch) -> bool:
         """Return whether no other batch would be advanced while this one runs."""
         others = (each for each in self._batches if not each.is_done)
-        if waiting or next(others) is not batch:
+        if next(others) is not batch:
             return False
         second = next(others, None)
         return second is None or not self._is_due(second, 1, batch.weight)
 
-    def _finish(self, batch: Batch, tasks: Tasks | None) -> bool:
+    def _finish(self, batch: Batch, tasks: Tasks | None) -> None:
         """Replace a batch by those of the tasks that its step has made."""
         self._started.discard(batch)
         batch.running = None
         if tasks is None:  # a worker has failed
-            return True
+            return
         for name, cost in batch.costs.items():
             self.costs.add(name, cost)
         if batch.is_fetching:
@@ -337,26 +330,25 @@ class LeafRun:
         following = batch.followed_by(tasks, at=batch.at + 1)
         for each in following:
             self._hold(each, held_bytes_of(self.leaf, each.tasks))
-        return self._replace(batch, following)
+        self._replace(batch, following)
 
-    def _fail(self, batch: Batch, error: Exception) -> bool:
+    def _fail(self, batch: Batch, error: Exception) -> None:
         """Keep an error; first find out which pack it is of, if some may be spare."""
         is_spare = self.leaf.stops_early and not batch.is_reading and batch.tasks[1:]
         if not (is_spare and isinstance(error, DataUnreadable)):
             batch.error = error
-            return True
+            return
         self._started.discard(batch)
         if batch.is_fetching:
             self.costs.end(batch.step.name, 0)
         parts = ([task] for task in batch.tasks)
-        return self._replace(batch, batch.followed_by(*parts, at=batch.at))
+        self._replace(batch, batch.followed_by(*parts, at=batch.at))
 
-    def _replace(self, batch: Batch, following: Sequence[Batch]) -> bool:
+    def _replace(self, batch: Batch, following: Sequence[Batch]) -> None:
         self._hold(batch, 0)
         self._batches.remove(batch)
         for each in following:
             insort(self._batches, each, key=_PLACE)
-        return True
 
     def _hold(self, batch: Batch, size_bytes: int) -> None:
         if size_bytes or self._held.pop(batch, 0):
@@ -367,10 +359,8 @@ class LeafRun:
     def _add_batch(self, batch: Batch, filters: Sequence[DuplicateFilter]) -> None:
         leaf = self.leaf
         for task in batch.tasks:
-            if task.cache_key:
-                self._to_cache.setdefault(task.cache_key, []).extend(
-                    task.partials or ()
-                )
+            if key := task.cache_key:
+                self._to_cache.setdefault(key, []).extend(task.partials or ())
         for task in batch.to_cache:
             assert leaf.cache is not None
             leaf.cache.store(task, self._to_cache.pop(task.cache_key, ()), batch.stats)

@@ -14,9 +14,8 @@ from loki_py.querier.plan.pack_fragments import PackFragment, PackReader, read_n
 from loki_py.querier.plan.step import Step, Tasks, Thread
 from loki_py.querier.plan.tasks import ScanTask
 from loki_py.scan.spec import ReadStats
-from loki_py.storage.fetch import REQUESTS_MAX
 
-PACKS_MAX = REQUESTS_MAX
+PACKS_MAX = 32
 """A batch has as many packs as can be opened at once."""
 
 

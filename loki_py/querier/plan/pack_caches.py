@@ -12,6 +12,7 @@ from loki_py.base.runtime.caches import CACHES
 from loki_py.base.runtime.lru import Lru
 from loki_py.chunks.pack.byte_ranges import Fetched, PackRead
 from loki_py.chunks.pack.footer import PackFooter, RollupBlock, ShapeBlockRef
+from loki_py.chunks.pack.reader import RangeReader
 from loki_py.chunks.pack.rollups import RollupTable
 from loki_py.shapes.block import ShapeBlock
 
@@ -19,7 +20,7 @@ Ref = TypeVar("Ref", bound=RollupBlock | ShapeBlockRef)
 Block = TypeVar("Block", bound=RollupTable | ShapeBlock)
 
 FOOTERS_BYTES_MAX = 512 << 20
-"""The memory limit for parsed footers and open objects."""
+"""The memory limit for parsed footers and open objects; each get half."""
 
 ROLLUPS_BYTES_MAX = 64 << 20
 """The memory limit for decoded rollups, enough for about four million rollups."""
@@ -38,7 +39,8 @@ class PackCaches:
     """The caches of a process; their keys begin with the key of a pack."""
 
     def __init__(self) -> None:
-        self.packs: Lru[Any] = _cache_of("footers", FOOTERS_BYTES_MAX)
+        self.packs: Lru[Any] = _cache_of("footers", FOOTERS_BYTES_MAX // 2)
+        self.objects: Lru[RangeReader] = _cache_of("footers", FOOTERS_BYTES_MAX // 2)
         self.rollups: Lru[RollupTable] = _cache_of("rollups", ROLLUPS_BYTES_MAX)
         self.shapes: Lru[ShapeBlock] = _cache_of("shapes", SHAPES_BYTES_MAX)
 

@@ -1,11 +1,10 @@
 """Fragments of packs: chunks that the index lists, row groups, and shaped rows."""
 
-from collections.abc import Sequence
-from concurrent.futures import Executor
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import Protocol, TypeVar
+from typing import Any, Protocol, TypeVar
 
 import numpy as np
 import numpy.typing as npt
@@ -32,12 +31,22 @@ REQUEST_BYTES, LOCAL_REQUEST_BYTES = 512 << 10, 16 << 10
 """A request takes as much CPU as this many bytes: in a bucket, and on a fast disk."""
 
 
+class Requests(Protocol):
+    """Threads that may wait for the object store; an `Executor`."""
+
+    def submit(self, call: Callable[..., object], /, *args: Any) -> Any: ...
+
+    def map(
+        self, function: Callable[..., T], /, *args: Iterable[Any]
+    ) -> Iterator[T]: ...
+
+
 class PackReader(Protocol):
     """Reads the packs of the object store, or their local copies."""
 
     caches: PackCaches
 
-    def requests(self) -> Executor | None:
+    def requests(self) -> Requests | None:
         """Return the threads for `read`; None if it is not likely to wait."""
         ...
 

@@ -15,7 +15,6 @@ import pyarrow as pa
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.scheduler import TENANTS_AT_ONCE, FairThreadPool
 from loki_py.base.runtime.threads import ThreadPool
-from loki_py.chunks.pack.reader import RangeReader
 from loki_py.errors import CorruptData, DataUnreadable, ObjectNotFound, PackGone
 from loki_py.index.chunk_table import ChunkSelection
 from loki_py.index.files import PackRef
@@ -162,11 +161,9 @@ class StoreReader:
 
     def read(self, ref: PackRef, offset: int, length: int, /) -> "pa.Buffer":
         """The first read of a pack is usually that of its footer, and opens it."""
-        key = ref.key, "object"
-        read: RangeReader | None = self.caches.packs.get(key)
-        if read is None:
+        if (read := self.caches.objects.get(ref.key)) is None:
             read = reader_of_pack(self._store, ref)
-            self.caches.packs.put(key, read, OPEN_PACK_BYTES)
+            self.caches.objects.put(ref.key, read, OPEN_PACK_BYTES)
         return read(offset, length)
 
     @contextmanager
