@@ -30,7 +30,6 @@ from loki_py.querier.exec.division import Delegate
 from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.exec.leaf_run import LeafRun
 from loki_py.querier.memory import OutOfBudget, QueryMemory, Reservation
-from loki_py.querier.plan.copy_reader import CopyReader
 from loki_py.querier.plan.explain import StepCost
 from loki_py.querier.plan.footers import Footers
 from loki_py.querier.plan.pack_fragments import PackReader, RowGroups
@@ -38,6 +37,7 @@ from loki_py.querier.plan.planner import reading_steps_of
 from loki_py.querier.plan.shapes import Shapes
 from loki_py.querier.plan.step import Step, Tasks
 from loki_py.querier.plan.tasks import LeafScan, ScanTask
+from loki_py.querier.sources.copy_reader import CopyReader
 from loki_py.querier.sources.federation import TenantLabels, with_tenants_apart
 from loki_py.scan.digests import Digests
 from loki_py.scan.duplicates import DuplicateFilter

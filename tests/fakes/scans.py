@@ -63,7 +63,7 @@ def run_leaf(
     threads=None,
     context=None,
     stops_early=False,
-    caches=None,
+    copies=None,
     **how,
 ):
     """Run a leaf to completion and return its `LeafRun`. Blocking.
@@ -75,7 +75,7 @@ def run_leaf(
     leaf = LeafScan(scan, evaluator, evaluator if stops_early else None, **how)
     context = context or QueryContext("t", explain=True)
     run = LeafRun(leaf, context, threads or inline_threads(Inline()))
-    found = TenantFragments(recent, packs, tombstones, caches=caches)
+    found = TenantFragments(recent, packs, tombstones, copies=copies)
     run.scan([run.plan(found)])
     return run
 

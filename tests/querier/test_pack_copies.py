@@ -24,6 +24,7 @@ from loki_py.querier.plan.pack_caches import PackCaches
 from loki_py.querier.requests import RangeRequest
 from loki_py.querier.service import Querier
 from loki_py.querier.sources.catalog import Sources
+from loki_py.querier.sources.copy_reader import CopyReader
 from loki_py.querier.sources.packs import StoreReader
 from loki_py.scan.spec import ReadStats
 
@@ -217,7 +218,8 @@ async def test_part_of_a_flush_is_read_from_its_block_files(rig, monkeypatch):
         for kept in (slice(None), slice(1, None)):
             [leaf] = plan_of(query, **times, step_ns=60 * S).leaves
             recent = (await hot.ingester.select("t", leaf.scan)).fragments[kept]
-            run = run_leaf(recent, leaf.scan, leaf.evaluator, caches=PackCaches())
+            copies = CopyReader(PackCaches())
+            run = run_leaf(recent, leaf.scan, leaf.evaluator, copies=copies)
             found.append((leaf.evaluator.rows_matched, run.stats.rows_promoted))
 
     assert found == [(900, 900), (600, 0)]
@@ -240,3 +242,14 @@ async def test_a_search_for_more_strings_turns_to_shapes_sooner(rig, monkeypatch
         three = await ratios_with_shapes('|~ "(?i)refused|timeout|denied"')
 
     assert one < three
+
+
+async def test_copy_of_another_pack_is_not_taken_for_the_right_one(rig):
+    async with started(rig) as hot:
+        await hot.fill(random.Random(0), flushes=2)
+    first, second = copies_of(rig)
+    first.write_bytes(second.read_bytes())
+
+    async with started(rig) as hot:
+        await hot.compare(QUERIES[3] % ALL, afresh=True)
+        assert 0 < await hot.rows_summed() <= 900

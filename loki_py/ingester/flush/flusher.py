@@ -17,7 +17,7 @@ import io
 import shutil
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
 from itertools import pairwise
 from pathlib import Path
@@ -490,8 +490,7 @@ class Flusher:
             if summary is not None:
                 put(key, path)
                 if merge.keeps_copies:
-                    with suppress(OSError):
-                        path.rename(pack_copies.copy_path(self._folder, key))
+                    pack_copies.keep_copy(self._folder, key, path)
         finally:
             path.unlink(missing_ok=True)
         if summary is None:

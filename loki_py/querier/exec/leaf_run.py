@@ -392,13 +392,16 @@ class LeafRun:
 
 
 def _rows_of(tasks: Tasks) -> int:
-    return sum(t.rows_evaluated if t.is_done else t.fragment.rows_max for t in tasks)
+    return sum(
+        task.rows_evaluated if task.is_done else task.fragment.rows_expected
+        for task in tasks
+    )
 
 
 def _is_cheap(tasks: Tasks) -> bool:
     """Return whether handing the tasks to a runner costs more than running them."""
     is_local = all(task.fragment.is_local for task in tasks)
-    return is_local and _rows_of(tasks) <= INLINE_ROWS_MAX
+    return is_local and sum(task.fragment.rows_max for task in tasks) <= INLINE_ROWS_MAX
 
 
 def _waits(batch: Batch) -> bool:

@@ -30,6 +30,7 @@ from loki_py.querier.plan.pack_caches import PackCaches
 from loki_py.querier.plan.tasks import LeafScan, TenantFragments
 from loki_py.querier.result_cache import ResultCache
 from loki_py.querier.sources.catalog import Sources
+from loki_py.querier.sources.copy_reader import CopyReader
 from loki_py.scan.duplicates import DuplicateFilter
 from loki_py.scan.spec import ReadStats
 from loki_py.wire.messages import PacksRequest
@@ -79,7 +80,7 @@ class ServedLeaves:
         found = TenantFragments(
             [*scoped.fragments.values()],
             restrictions=scoped.restrictions,
-            caches=self._caches,
+            copies=CopyReader(self._caches),
         )
         return await self.evaluate(tenant, found, spec, take, scoped.duplicates)
 

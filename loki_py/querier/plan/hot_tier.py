@@ -22,9 +22,13 @@ from loki_py.index.files import PackRef
 from loki_py.model.batch import Rows, StreamIndex
 from loki_py.model.labels import LabelSet
 from loki_py.model.stream_list import MISSING, texts_at
-from loki_py.querier.plan.copy_reader import CopyReader, PackCopy
 from loki_py.querier.plan.flush_rows import FlushRows
-from loki_py.querier.plan.pack_fragments import PackFragment, PackScan, read_now
+from loki_py.querier.plan.pack_fragments import (
+    PackCopy,
+    PackFragment,
+    PackScan,
+    read_now,
+)
 from loki_py.querier.plan.prune import Prune
 from loki_py.querier.plan.shapes import Shapes
 from loki_py.querier.plan.step import Step, Tasks, Thread
@@ -53,7 +57,7 @@ class HotTier(Step[None]):
         self._leaf, self._prune, self._shapes = leaf, prune, shapes
         self._rollups = leaf.evaluator.shortcuts.from_rollups
         self._relabel = found.relabel
-        self._reader = CopyReader(found.caches) if found.caches else None
+        self._reader = found.copies
         hot = [each for each in found.recent if isinstance(each, HotFragment)]
         flushes = {each.flush for each in hot} - {None}
         is_useful = self._rollups or shapes.is_useful(found.relabel)

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import Any, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol, TypeVar
 
 import numpy as np
 import numpy.typing as npt
@@ -56,6 +56,30 @@ class PackReader(Protocol):
 
     def errors_of(self, ref: PackRef, /) -> AbstractContextManager[None]:
         """Raise DataUnreadable in place of errors about corrupt or missing data."""
+        ...
+
+
+class PackCopy(NamedTuple):
+    """An open copy of a pack in the hot tier, with its chunks.
+
+    Attributes:
+        labels: the canonical text of each chunk's stream.
+        numbers: each chunk's `from`, `through`, `row_first`, `rows` and `bytes`.
+    """
+
+    ref: PackRef
+    footer: PackFooter
+    labels: "pa.LargeStringArray"
+    numbers: Rows
+
+
+class PackCopies(PackReader, Protocol):
+    """Reads the files in `paths`, which are by the keys of their packs."""
+
+    paths: dict[str, str]
+
+    def opened(self, key: str) -> PackCopy:
+        """Raises: CopyDamaged, also if the flush has no copy."""
         ...
 
 

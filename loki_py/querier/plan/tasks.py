@@ -11,8 +11,12 @@ from loki_py.logql.query_spec import LeafSpec
 from loki_py.model.label_policy import Restrictions
 from loki_py.model.labels import LabelSet
 from loki_py.model.tombstones import NO_TOMBSTONES, StreamTombstones, Tombstones
-from loki_py.querier.plan.pack_caches import PackCaches
-from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups, ShapedRows
+from loki_py.querier.plan.pack_fragments import (
+    PackCopies,
+    PackFragment,
+    RowGroups,
+    ShapedRows,
+)
 from loki_py.querier.plan.sampling import Sampling
 from loki_py.scan.duplicates import DuplicateFilter
 from loki_py.scan.evaluators import EarlyStop, Evaluator
@@ -91,7 +95,7 @@ class TenantFragments:
         relabel: returns the label sets as a query over several tenants shows them.
         restrictions: the caller's; the fragments have only the streams that satisfy
             them.
-        caches: for the hot tier's copies of packs; without them, these are not used.
+        copies: reads the hot tier's packs; None if only block files are to be read.
     """
 
     recent: Sequence[Fragment] = ()
@@ -100,7 +104,7 @@ class TenantFragments:
     live_from_ns: int | None = None
     relabel: Relabel | None = None
     restrictions: Restrictions = ()
-    caches: PackCaches | None = None
+    copies: PackCopies | None = None
 
 
 class AccessPath(StrEnum):
@@ -126,7 +130,8 @@ class Rank(NamedTuple):
     """The place of an ingester's fragment in the scan; it orders equal timestamps.
 
     Attributes:
-        bound: its `LeafScan.bound_of`, which its parts keep; None if they need not.
+        bound: its `LeafScan.bound_of`, which its parts keep; None for the copies of
+            packs, whose parts have their own.
         number: its position among the ingesters' fragments.
     """
 
@@ -199,5 +204,9 @@ class ScanTask:
         words = [f"{self.access} {rows.origin}", f"rows<={rows.rows_max}"]
         if ranges := self.ranges:
             words.append(f"ranges={len(ranges)} bytes={sum(n for _, n in ranges)}")
-        marks = {"dedup": self.duplicates, "tombstones": self.tombstones}
+        marks = {
+            "local": self.rank and self.rank.bound is None,
+            "dedup": self.duplicates,
+            "tombstones": self.tombstones,
+        }
         return " ".join([*words, *(name for name, used in marks.items() if used)])

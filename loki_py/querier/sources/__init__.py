@@ -1,4 +1,4 @@
 """List the fragments that match a scan, with their metadata; no entry is read.
 
-Reading order: `index`, `packs`, `catalog`, `federation`.
+Reading order: `index`, `packs`, `copy_reader`, `catalog`, `federation`.
 """

@@ -24,6 +24,7 @@ from loki_py.model.stream_list import StreamList
 from loki_py.model.tombstones import FOR_EVER, NO_TOMBSTONES, Tombstones
 from loki_py.querier.plan.tasks import TenantFragments
 from loki_py.querier.plan.tombstones import live_streams
+from loki_py.querier.sources.copy_reader import CopyReader
 from loki_py.querier.sources.packs import StoreReader
 from loki_py.scan.spec import NOTHING_SKIPPED, TIMES_ONLY, Scan, Skipped
 from loki_py.scan.stream_numbers import distinct_streams
@@ -174,9 +175,9 @@ class Sources:
             version = Version(
                 scan.since, changes, stored.spans, live.tombstones.requests
             )
-        packs = stored.fragments
+        packs, copies = stored.fragments, CopyReader(self.store.caches)
         return Selected(
-            [replace(live, recent=recent, packs=packs, caches=self.store.caches)],
+            [replace(live, recent=recent, packs=packs, copies=copies)],
             sum(each.chunks_matched for each in selections) + stored.chunks_matched,
             max(streams, stored.streams_matched),
             stored.line_bytes,

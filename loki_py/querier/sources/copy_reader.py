@@ -1,44 +1,27 @@
 """Read the hot tier's copies of packs; see `ingester/blocks/pack_copies.py`."""
 
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from typing import NamedTuple
 
 import numpy as np
 import polars as pl
 import pyarrow as pa
 
+from loki_py.base.runtime.logs import logger_of
 from loki_py.chunks.pack.footer import PackFooter
 from loki_py.errors import CopyDamaged, CorruptData, TruncatedData
 from loki_py.index.files import PackRef
-from loki_py.model.batch import Rows
 from loki_py.querier.plan.pack_caches import PackCaches
+from loki_py.querier.plan.pack_fragments import PackCopy
 
 _PARQUET_END = struct.Struct("<I4s")
 _DAMAGED = "damaged"
-
-
-class PackCopy(NamedTuple):
-    """An open copy, with its chunks.
-
-    Attributes:
-        labels: the canonical text of each chunk's stream.
-        numbers: each chunk's `from`, `through`, `row_first`, `rows` and `bytes`.
-    """
-
-    ref: PackRef
-    footer: PackFooter
-    labels: "pa.LargeStringArray"
-    numbers: Rows
+_log = logger_of("querier")
 
 
 class CopyReader:
-    """A `PackReader` for one scan, which keeps the files open that it has used.
-
-    Attributes:
-        paths: the files that the scan may use, by the keys of their packs.
-    """
+    """The `PackCopies` of one scan; keeps the files open that it has used."""
 
     def __init__(self, caches: PackCaches) -> None:
         self.caches = caches
@@ -49,13 +32,14 @@ class CopyReader:
         return None
 
     def opened(self, key: str) -> PackCopy:
-        """Raises: CopyDamaged, also if the flush has no copy."""
         copy = self.caches.packs.get((key, "copy"))
         try:
             size_bytes = self._file_of(key).size()
             copy = copy or self._decoded(key, size_bytes)
-        except (CorruptData, OSError):
-            copy = _DAMAGED
+        except OSError:
+            copy = None
+        except CorruptData as error:
+            self._distrust([key], error)
         if not isinstance(copy, PackCopy):
             raise CopyDamaged(f"pack {key} has no intact local copy")
         return copy
@@ -72,20 +56,28 @@ class CopyReader:
         try:
             yield
         except (CorruptData, OSError) as error:
-            for key in [*self.paths]:
-                self.caches.packs.put((key, "copy"), _DAMAGED)
+            self._distrust([ref.key, *self.paths], error)
             raise CopyDamaged(f"the copy of pack {ref.key}: {error}") from error
+
+    def _distrust(self, keys: Sequence[str], error: Exception) -> None:
+        """Stop using some copies, because the first of them is damaged."""
+        _log.warning("copy of a pack is damaged", key=keys[0], reason=str(error))
+        for key in keys:
+            self.caches.packs.put((key, "copy"), _DAMAGED)
 
     def _file_of(self, key: str) -> pa.OSFile:
         if key not in self._files:
             self._files[key] = pa.OSFile(self.paths[key])
         return self._files[key]
 
-    def _decoded(self, key: str, size_bytes: int) -> PackCopy:
+    def _decoded(self, key: str, file_bytes: int) -> PackCopy:
+        name = key.encode()
+        size_bytes = file_bytes - len(name)
         ref, end_bytes = PackRef(key, size_bytes, 0, ""), _PARQUET_END.size
-        length, _ = _PARQUET_END.unpack(
-            self.read(ref, size_bytes - end_bytes, end_bytes)
-        )
+        end = bytes(self.read(ref, size_bytes - end_bytes, end_bytes + len(name)))
+        if not end.endswith(name):
+            raise CorruptData("it does not end with the key of its pack")
+        length, _ = _PARQUET_END.unpack_from(end)
         ref = PackRef(key, size_bytes, min(length + end_bytes, size_bytes), "")
         tail = self.read(ref, size_bytes - ref.footer_bytes, ref.footer_bytes)
         footer = PackFooter.decode(tail, object_bytes=size_bytes)
