@@ -43,7 +43,7 @@ def further_queries(run: mixed.Run) -> Iterator[Query]:
     logs = run.workload
     errors = f'{ALL} | detected_level=~"error|fatal"'
     yield Query.over(logs, "newest_errors", errors, Lines())
-    yield Query.over(logs, "ids_by_prefix", f'{ALL} | trace_id=~"abc.*"', Lines())
+    yield Query.over(logs, "ids_by_prefix", f'{ALL} | trace_id=~"abcde.*"', Lines())
     for name, step_s, logql in (
         ("errors_by_level", 300, f'sum(count_over_time({errors} |= "a" [300s]))'),
         ("rate_by_service", 300, f"sum by (service_name) (rate({ALL} [300s]))"),

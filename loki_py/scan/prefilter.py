@@ -89,10 +89,4 @@ class Prefilter:
     @property
     def is_searchable(self) -> bool:
         """Whether a search in stored lines may pay off."""
-        return self.searched_strings > 0
-
-    @property
-    def searched_strings(self) -> int:
-        """For how many strings the cheapest such search looks; 0 if there is none."""
-        counts = [len(each.strings) for each in self.lines if each.is_worth_searching]
-        return 1 if self.parsed else min(counts, default=0)
+        return bool(self.parsed) or any(each.is_worth_searching for each in self.lines)

@@ -55,7 +55,6 @@ class Scan:
         newest_first: in which order the fragments are wanted.
         prefilter: what every matching entry must contain.
         shapes: decides rows by their shapes; None if the lines must be read.
-        needs_shapes: whether to use them even where reading the lines is faster.
         rows_wanted: the entry limit of a log query whose pipeline drops no rows;
             otherwise 0.
         since: asks the sources what has changed; None if the result is not remembered.
@@ -68,7 +67,6 @@ class Scan:
     newest_first: bool = True
     prefilter: Prefilter = field(default_factory=Prefilter)
     shapes: ShapeQuery | None = None
-    needs_shapes: bool = False
     rows_wanted: int = 0
     since: Since | None = None
 

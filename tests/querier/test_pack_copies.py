@@ -19,7 +19,7 @@ from loki_py.ingester.flush import flusher
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import plan_of
 from loki_py.querier.exec.executor import QueryExecutor
-from loki_py.querier.plan import flush_rows, hot_tier, shapes
+from loki_py.querier.plan import flush_rows, shapes
 from loki_py.querier.plan.pack_caches import PackCaches
 from loki_py.querier.requests import RangeRequest
 from loki_py.querier.service import Querier
@@ -89,7 +89,6 @@ def rig(tmp_path, monkeypatch):
     monkeypatch.setattr(pack_copies, "LINE_BYTES_MIN", 0)
     monkeypatch.setattr(shape_writer, "ROWS_MIN", 20)
     monkeypatch.setattr(shapes, "FILTERED_BYTES_MIN", 0)
-    monkeypatch.setattr(hot_tier, "SEARCHED_RATIO_MAX", 0)
     return IngesterRig(tmp_path, unordered_window_ns=0, block_bytes_target=9_000)
 
 
@@ -189,7 +188,7 @@ async def test_damaged_or_missing_copy_changes_no_result(rig, is_open):
         assert await hot.rows_summed() == 0
 
 
-async def test_block_files_are_read_where_packs_cost_more(rig, monkeypatch):
+async def test_block_files_are_read_where_packs_cost_more(rig):
     async def reads_packs(stages, step_s=60):
         query = f"sum(count_over_time({ALL} {stages} [{step_s}s]))"
         read = await hot.compare(query, step_ns=step_s * S, afresh=True)
@@ -197,11 +196,8 @@ async def test_block_files_are_read_where_packs_cost_more(rig, monkeypatch):
 
     async with started(rig) as hot:
         await hot.fill(random.Random(1))
-        assert await reads_packs('|= "msg=refused s"')
 
-        monkeypatch.setattr(hot_tier, "SEARCHED_RATIO_MAX", 1_000)
-
-        assert not await reads_packs('|= "msg=refused s"')
+        assert not await reads_packs("| decolorize | logfmt")
         assert not await reads_packs("", step_s=7)
         assert await reads_packs('|= "nobody has written this"')
         assert await reads_packs("| logfmt | status > 404")
@@ -223,25 +219,6 @@ async def test_part_of_a_flush_is_read_from_its_block_files(rig, monkeypatch):
             found.append((leaf.evaluator.rows_matched, run.stats.rows_promoted))
 
     assert found == [(900, 900), (600, 0)]
-
-
-async def test_a_search_for_more_strings_turns_to_shapes_sooner(rig, monkeypatch):
-    async def ratios_with_shapes(stages):
-        query = f"sum(count_over_time({ALL} {stages} [1m]))"
-        found = set()
-        for ratio in (2**power for power in range(8)):
-            monkeypatch.setattr(hot_tier, "SEARCHED_RATIO_MAX", ratio)
-            if (await hot.compare(query, afresh=True)).rows_promoted:
-                found.add(ratio)
-        return found
-
-    async with started(rig) as hot:
-        await hot.fill(random.Random(1))
-
-        one = await ratios_with_shapes('|~ "(?i)refused"')
-        three = await ratios_with_shapes('|~ "(?i)refused|timeout|denied"')
-
-    assert one < three
 
 
 async def test_copy_of_another_pack_is_not_taken_for_the_right_one(rig):

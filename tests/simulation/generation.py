@@ -155,7 +155,6 @@ SHAPE_THRESHOLDS = {
     "logql.shapes.rule.TRIAL_BYTES_MIN": (0, 1 << 20),
     "querier.plan.flush_rows.ROWS_MIN": (0, 0, 10),
     "querier.plan.hot_tier.UNPRUNED_SHARE_MAX": (1, 0.25),
-    "querier.plan.hot_tier.SEARCHED_RATIO_MAX": (0, 0, 8),
     "querier.plan.flush_rows.FIRST_ROWS_RATIO": (0, 1),
     "querier.plan.shapes.FILTERED_BYTES_MIN": (0,),
     "querier.plan.sizes.SHAPED_ROWS": (50, 150_000),

@@ -44,7 +44,6 @@ REPLACEMENTS = {
     "line_search": (f"{PLAN}.row_filters.with_search", lambda scan: scan.columns),
     "pack_copies": (f"{PLAN}.flush_rows.FlushScan.is_whole", _returns(None)),
     "first_rows": (f"{PLAN}.flush_rows.FIRST_ROWS_RATIO", 0),
-    "searched_blocks": (f"{PLAN}.hot_tier.SEARCHED_RATIO_MAX", 0),
     "result_cache": (f"{QUERIER}.result_cache.ResultCache.of_leaf", _returns(None)),
     "refreshes": (f"{QUERIER}.service.refresh_of", _returns(None)),
 }

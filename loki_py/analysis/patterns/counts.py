@@ -125,7 +125,6 @@ def counting(
         replace(pipeline.columns, line=True, metadata=names),
         prefilter=prefilter_of(query.stages),
         shapes=shapes if extent.line_bytes <= SHAPED_BYTES_MAX else None,
-        needs_shapes=True,
     )
     return scan, partial(MessageCounter, pipeline, extent, steps)
 

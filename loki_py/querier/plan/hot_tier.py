@@ -39,10 +39,6 @@ from loki_py.scan.spec import ReadStats
 UNPRUNED_SHARE_MAX = 1 / 4
 """Bloom filters pay if they leave at most this share of the rows."""
 
-SEARCHED_RATIO_MAX = 8
-"""Searching block files for one string is faster than using shapes, up to this many
-times the size of the shapes."""
-
 
 class HotTier(Step[None]):
     """`may_gain` tells whether the leaf has any use for the packs of a flush."""
@@ -54,19 +50,17 @@ class HotTier(Step[None]):
     def __init__(
         self, leaf: LeafScan, found: TenantFragments, prune: Prune, shapes: Shapes
     ) -> None:
-        self._leaf, self._prune, self._shapes = leaf, prune, shapes
+        self._leaf, self._prune, self._reader = leaf, prune, found.copies
         self._rollups = leaf.evaluator.shortcuts.from_rollups
-        self._relabel = found.relabel
-        self._reader = found.copies
-        hot = [each for each in found.recent if isinstance(each, HotFragment)]
-        flushes = {each.flush for each in hot} - {None}
-        is_useful = self._rollups or shapes.is_useful(found.relabel)
-        self.may_gain = bool(
-            self._reader and flushes and (is_useful or prune.query_of(hot[0]))
-        )
-        for flush in flushes:
-            if self._reader and flush:
-                self._reader.paths.update(flush.copies)
+        hot = [f for f in found.recent if isinstance(f, HotFragment) and f.flush]
+        self._uses_shapes = bool(hot) and shapes.is_useful(found.relabel)
+        self.may_gain = False
+        if hot and found.copies:
+            self.may_gain = bool(
+                self._rollups or self._uses_shapes or prune.query_of(hot[0])
+            )
+            for flush in filter(None, {each.flush for each in hot}):
+                found.copies.paths.update(flush.copies)
 
     def takes(self, task: ScanTask) -> bool:
         return isinstance(task.fragment, FlushRows)
@@ -114,7 +108,8 @@ class HotTier(Step[None]):
         if self._rollups:
             fit = all(blocks_for([pack.chunks() for pack in packs], self._rollups))
             return [*map(task.of, packs)] if fit else rows.block_tasks()
-        shapes_pay = self._shapes_pay(packs)
+        have_shapes = all(pack.footer and pack.footer.shapes for pack in packs)
+        shapes_pay = self._uses_shapes and have_shapes
         if shapes_pay and not rows.first_count:
             return [*map(task.of, packs)]
         if self._prune.query_of(rows):
@@ -145,22 +140,6 @@ class HotTier(Step[None]):
                 chunks = _CopyChunks(copy, streams, stream_index, numbers[:, hits])
                 scan = PackScan(self._reader, chunks, start_ns, end_ns)
                 yield replace(PackFragment.all_of(scan)[0], footer=copy.footer)
-
-    def _shapes_pay(self, packs: Sequence[PackFragment]) -> bool:
-        scan, query = self._leaf.scan, self._shapes.query
-        if query is None or not self._shapes.is_useful(self._relabel):
-            return False
-        footers = [pack.footer for pack in packs if pack.footer]
-        if not all(each.shapes for each in footers):
-            return False
-        if scan.needs_shapes or query.parses(replaces_lines=query.replaces_lines):
-            return True
-        shapes_bytes = sum(b.unpacked_bytes for each in footers for b in each.shapes)
-        line_bytes = sum(int(each.line_bytes.sum()) for each in footers)
-        # Copying the lines for the kernel costs as much as its pass for each string.
-        strings_count = scan.prefilter.searched_strings
-        searched_bytes = line_bytes * (1 + strings_count) / 2
-        return not strings_count or searched_bytes >= SEARCHED_RATIO_MAX * shapes_bytes
 
 
 class _CopyChunks(NamedTuple):
