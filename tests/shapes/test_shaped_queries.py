@@ -415,3 +415,16 @@ async def test_status_and_duration_of_rare_records_are_read_without_the_lines(
     read = await stores.compare(query.format(ALL))
 
     assert (read.rows_promoted, read.block_bytes) == (len(lines), 0)
+
+
+async def test_packs_with_and_without_shapes_keep_their_order_in_one_batch(stores):
+    """Each pack begins at the timestamp at which the one before ends."""
+    second = 0
+    for value, count in enumerate((300, 2, 300, 2)):
+        times = [START + S + (second + n) * S // 100 for n in range(count)]
+        second += count - 1
+        stream = {"app": "a", "pod": str(value)}
+        stores.flush([(stream, time_ns, f"v={value}") for time_ns in times])
+    query = f"rate_counter({ALL} | logfmt | keep v | unwrap v [1m])"
+
+    assert (await stores.compare(query, afresh=True)).rows_promoted == 600

@@ -78,9 +78,10 @@ class Evaluate(Step[SparseFile]):
         memory.set(id(tasks), sum(map(_decoded_bytes_of, tasks)))
         fetched = dict(zip(tasks, found, strict=True))
         partials = {task: self._from_timestamps(task, stats) for task in tasks}
-        # Only neighbours are joined, and each pack may have a task of either kind.
         unread = [task for task in tasks if not partials[task]]
-        unread.sort(key=lambda task: task.access is AccessPath.SHAPES)
+        if not self._leaf.is_ordered:
+            # Only neighbours are joined, and each pack may have a task of either kind.
+            unread.sort(key=lambda task: task.access is AccessPath.SHAPES)
         rows = {}
         for task, batch in zip(unread, _decoded(unread, fetched, stats), strict=True):
             self._context.checkpoint()
