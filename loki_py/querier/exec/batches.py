@@ -19,11 +19,16 @@ from loki_py.scan.spec import ReadStats
 
 
 class Steps(NamedTuple):
-    """The steps of one tenant's tasks; those from `reading_from` on read them."""
+    """The steps of one tenant's tasks; those from `reading_from` on read them.
+
+    Attributes:
+        is_divided: whether workers share the reading.
+    """
 
     leaf: LeafScan
     all: Sequence[Step[Any]]
     reading_from: int
+    is_divided: bool
 
 
 class Place(NamedTuple):
@@ -152,7 +157,9 @@ class Batch:
         if at == len(steps.all):
             return [(at, tasks)]
         if at >= steps.reading_from:
-            share_of = partial(share_of_reading, steps.leaf)
+            share_of = partial(
+                share_of_reading, steps.leaf, is_divided=steps.is_divided
+            )
         else:
             share_of = partial(_share_in, steps.all[at])
         groups = [*batches_of(tasks, share_of)]

@@ -166,7 +166,7 @@ class LeafRun:
     ) -> Steps:
         steps = [*planning, *reading, self._evaluate]
         self.costs.expect(step.name for step in steps)
-        return Steps(self.leaf, steps, len(planning))
+        return Steps(self.leaf, steps, len(planning), not self._division.is_alone)
 
     def _run(self, first: Sequence[Batch], take: Callable[[Batch], None]) -> None:
         """Pass the batches to `take` in the order of the scan, each when it is done."""

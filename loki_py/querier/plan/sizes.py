@@ -22,6 +22,9 @@ BATCH_ROWS = 32_768
 SHAPED_ROWS = 150_000
 """The target rows of a batch: with lines, and with shapes in their place."""
 
+DIVIDED_RATIO = 3
+"""With workers, a batch of shapes is this much smaller, so that each gets some."""
+
 SEARCHED_RATIO = 4
 """A batch is this much larger if its lines are searched in place."""
 
@@ -46,12 +49,13 @@ def line_tasks_of(leaf: LeafScan, task: ScanTask) -> list[ScanTask]:
     return [task.of(groups.with_rows(piece)) for piece in pieces]
 
 
-def share_of_reading(leaf: LeafScan, task: ScanTask) -> float:
+def share_of_reading(leaf: LeafScan, task: ScanTask, *, is_divided: bool) -> float:
     """Return the fraction of a batch that a task fills; infinite if it is alone."""
     rows = task.fragment
     if task.shapes:
         size_share = task.shapes.unpacked_bytes / (3 * TASK_LINE_BYTES)
-        return max(rows.rows_max / SHAPED_ROWS, size_share)
+        share = max(rows.rows_max / SHAPED_ROWS, size_share)
+        return share * DIVIDED_RATIO if is_divided else share
     if leaf.stops_early:
         # Packs share their decoding and one limit, which must count no entry twice.
         may_repeat = task.columns.limit and task.duplicates
