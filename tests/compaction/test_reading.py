@@ -3,6 +3,7 @@
 import pytest
 from fakes.compactors import DELAY
 from fakes.flushes import ALL
+from fakes.scans import opened
 
 from loki_py.errors import PackGone
 from loki_py.querier.sources.catalog import Sources
@@ -24,7 +25,7 @@ async def test_pack_that_vanishes_during_a_query_is_read_from_its_successor(worl
             world.clock.time_ns -= DELAY  # the reader's cached listing is still fresh
         try:
             return sum(
-                len(fragment.read(Columns(), ReadStats()))
+                len(opened(fragment).read(Columns(), ReadStats()))
                 for fragment in selected.tenants[0].packs
             )
         except PackGone as error:

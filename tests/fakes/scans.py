@@ -76,7 +76,8 @@ def run_leaf(
     context = context or QueryContext("t", explain=True)
     run = LeafRun(leaf, context, threads or inline_threads(Inline()))
     found = TenantFragments(recent, packs, tombstones, copies=copies)
-    run.scan([run.plan(found)])
+    run.scan([plan := run.plan(found)])
+    run.own_duplicates = plan.own_duplicates
     return run
 
 

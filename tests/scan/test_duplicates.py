@@ -186,7 +186,10 @@ def test_duplicates_are_dropped_after_a_line_search():
     assert stats.duplicates == 2
 
 
-def test_entry_hashes_are_freed_once_the_scan_is_past_their_timestamps():
+def test_entry_hashes_are_freed_once_the_scan_is_past_their_timestamps(
+    monkeypatch,
+):
+    monkeypatch.setattr("loki_py.querier.plan.sizes.BATCH_ROWS", 10)
     rows = [(0, n, "x", ()) for n in range(1_000)]
     copies = [
         fragment_of(rows[n : n + 10], origin=origin)
@@ -197,7 +200,7 @@ def test_entry_hashes_are_freed_once_the_scan_is_past_their_timestamps():
     run = run_leaf(copies, NEWEST, Batches())
 
     assert run.stats.duplicates == 1_000
-    assert run._filters[0].size_bytes <= 16 * 20
+    assert run.own_duplicates.size_bytes <= 16 * 20
 
 
 @pytest.mark.parametrize("scan", [NEWEST, COUNT], ids=["lines", "count"])

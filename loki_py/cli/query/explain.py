@@ -49,7 +49,7 @@ def plan_lines(leaves: Sequence[Mapping[str, Any]]) -> Iterator[str]:
                 )
                 cells = *map("{:,}".format, counts), f"{1e3 * step['seconds']:,.1f}"
                 yield _ROW.format(step["step"], *cells)
-        yield "  pruned:"
+            yield "  pruned:"
         for step in leaf["steps"]:
             pruned = f"{step['pruned']:>12,} {step['unit']}"
             yield f"    {step['step']:<10} {pruned} {step['reason']}"
