@@ -24,6 +24,7 @@ from loki_py.querier.exec.division import Delegates, Division
 from loki_py.querier.exec.evaluation import Evaluate, held_bytes_of
 from loki_py.querier.exec.fetching import StepReads
 from loki_py.querier.plan.explain import TASKS_LISTED_MAX, StepCost, StepCosts
+from loki_py.querier.plan.footers import Footers
 from loki_py.querier.plan.leading import split_leading
 from loki_py.querier.plan.planner import Plan, plan_of
 from loki_py.querier.plan.step import Step, Tasks, Thread
@@ -253,6 +254,8 @@ class LeafRun:
     def _take_leading(self, batch: Batch, rows_ahead: float) -> None:
         """Replace a batch by its rows that are likely to be needed, and the rest."""
         count = max(self._rows_needed - rows_ahead, batch.rows_min, 1)
+        if batch.rows_min and isinstance(batch.step, Footers) and _waits(batch):
+            count = batch.weight  # one round trip opens them all
         unpruned = sum(task.fragment.rows_max for task in batch.tasks) / batch.weight
         leading, rest = split_leading(self.leaf, batch.tasks, count * unpruned)
         following = batch.followed_by(*filter(None, (leading, rest)), at=batch.at)
