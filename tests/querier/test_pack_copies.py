@@ -203,6 +203,24 @@ async def test_block_files_are_read_where_packs_cost_more(rig):
         assert await reads_packs("| logfmt | status > 404")
 
 
+async def test_block_files_are_searched_if_too_few_rows_have_shapes(rig, monkeypatch):
+    async def rows_shaped(stages):
+        query = f"sum(count_over_time({ALL} {stages} [60s]))"
+        read = await hot.compare(query, afresh=True)
+        return read.rows_promoted + read.rows_sifted
+
+    async with started(rig) as hot:
+        await hot.fill(random.Random(1))
+        assert await rows_shaped('|= "refused"')
+
+        monkeypatch.setattr(
+            shapes.Shapes, "shaped_rows", lambda _, pack: pack.rows_max // 2
+        )
+
+        assert not await rows_shaped('|= "refused"')
+        assert await rows_shaped("| logfmt | status > 404")
+
+
 async def test_part_of_a_flush_is_read_from_its_block_files(rig, monkeypatch):
     """In a cluster, an ingester may be asked for only some of the fragments."""
     monkeypatch.setattr(flush_rows, "ROWS_MIN", 0)

@@ -50,7 +50,7 @@ PEER_ROW_BYTES = 256
 ROWS_MARGIN = 2
 LEADING_GROWTH = 8
 """A leaf that may stop early takes ROWS_MARGIN times the rows that it expects to need.
-If those fall short, it takes at least LEADING_GROWTH times as many."""
+If those fall short and reads wait, it takes at least LEADING_GROWTH times as many."""
 
 WAITING_AHEAD_MIN = 8
 """Such a leaf may read this many batches at once if their reads wait."""
@@ -246,10 +246,12 @@ class LeafRun:
         """Rows to scan to reach the limit, estimated from the match rate so far."""
         assert self.leaf.early_stop is not None
         limit, matched = self.leaf.early_stop.limit, self.leaf.early_stop.rows_matched
-        # Once the limit is reached, the match rate is unreliable: rows that are too old
-        # to be returned no longer count as matches.
-        per_match = (self._rows_scanned + 1) / (matched + 1) if matched < limit else 1
-        return ROWS_MARGIN * limit * per_match
+        if matched >= limit:
+            # The match rate is unreliable: rows that are too old to be returned no
+            # longer count as matches.
+            return ROWS_MARGIN * limit
+        per_match = (self._rows_scanned + 1) / (matched + 1)
+        return ROWS_MARGIN * (limit - matched) * per_match
 
     def _take_leading(self, batch: Batch, rows_ahead: float) -> None:
         """Replace a batch by its rows that are likely to be needed, and the rest."""
@@ -263,7 +265,7 @@ class LeafRun:
             if each.tasks[0] in leading:
                 each.reads = StepReads(each.step, each.taken)
             else:
-                each.rows_min = LEADING_GROWTH * count
+                each.rows_min = count * (LEADING_GROWTH if _waits(batch) else 1)
         self._replace(batch, following)
 
     def _delegate(self, batch: Batch) -> None:

@@ -39,6 +39,10 @@ from loki_py.scan.spec import ReadStats
 UNPRUNED_SHARE_MAX = 1 / 4
 """Bloom filters pay if they leave at most this share of the rows."""
 
+SHAPED_SHARE_MIN, SEARCH_SHAPED_MIN = 1 / 4, 3 / 4
+"""Shapes pay if this share of the rows has them, since the others are decompressed. A
+search needs the higher share, because it reads block files in place."""
+
 
 class HotTier(Step[None]):
     """`may_gain` tells whether the leaf has any use for the packs of a flush."""
@@ -51,6 +55,8 @@ class HotTier(Step[None]):
         self, leaf: LeafScan, found: TenantFragments, prune: Prune, shapes: Shapes
     ) -> None:
         self._leaf, self._prune, self._reader = leaf, prune, found.copies
+        self._shapes, is_search = shapes, leaf.scan.prefilter.is_searchable
+        self._shaped_share_min = SEARCH_SHAPED_MIN if is_search else SHAPED_SHARE_MIN
         self._rollups = leaf.evaluator.shortcuts.from_rollups
         hot = [f for f in found.recent if isinstance(f, HotFragment) and f.flush]
         self._uses_shapes = bool(hot) and shapes.is_useful(found.relabel)
@@ -108,8 +114,7 @@ class HotTier(Step[None]):
         if self._rollups:
             fit = all(blocks_for([pack.chunks() for pack in packs], self._rollups))
             return [*map(task.of, packs)] if fit else rows.block_tasks()
-        have_shapes = all(pack.footer and pack.footer.shapes for pack in packs)
-        shapes_pay = self._uses_shapes and have_shapes
+        shapes_pay = self._shapes_pay(packs)
         if shapes_pay and not rows.first_count:
             return [*map(task.of, packs)]
         if self._prune.query_of(rows):
@@ -124,6 +129,12 @@ class HotTier(Step[None]):
         first, rest = rows.split_first(newest_first=self._leaf.scan.newest_first)
         later = self._packs_of(rest, copies) if rest.members else ()
         return [*first.block_tasks(), *map(task.of, later)]
+
+    def _shapes_pay(self, packs: Sequence[PackFragment]) -> bool:
+        if not (self._uses_shapes and all(p.footer and p.footer.shapes for p in packs)):
+            return False
+        shaped_count = sum(map(self._shapes.shaped_rows, packs))
+        return shaped_count >= self._shaped_share_min * sum(p.rows_max for p in packs)
 
     def _packs_of(
         self, rows: FlushRows, copies: "Sequence[_CopyChunks | None]"

@@ -24,7 +24,7 @@ from loki_py.logql.template.bounds import TemplatesTooLarge
 from loki_py.model.batch import EntryBatch, Rows, StreamIndex, joined_arrays
 from loki_py.model.labels import LabelSet
 from loki_py.querier.plan.pack_caches import BlockReads
-from loki_py.querier.plan.pack_fragments import RowGroups, ShapedRows
+from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups, ShapedRows
 from loki_py.querier.plan.sizes import line_tasks_of
 from loki_py.querier.plan.step import Step, Tasks
 from loki_py.querier.plan.tasks import AccessPath, LeafScan, Relabel, ScanTask
@@ -99,6 +99,17 @@ class Shapes(Step[list[ShapeBlock]]):
                 block = blocks[at // 2] if at % 2 else None
                 yield (block if block and self._pays(block, part) else None), part
 
+    def shaped_rows(self, pack: PackFragment) -> int:
+        """Estimate for how many rows of an open pack shapes will be used."""
+        assert self.query is not None
+        if self._leaf.stops_early and pack.line_bytes < FILTERED_BYTES_MIN:
+            return 0
+        chunks = pack.chunks()
+        footer, rows = chunks.footer, chunks.rows
+        row_group = footer.row_ends.searchsorted(chunks.row_first, "right")
+        detail = self._detail_needed(replaces_lines=self.query.replaces_lines)
+        return int(rows[footer.shape_details.take(row_group) >= detail].sum())
+
     def may_replace(
         self, groups: RowGroups, is_filtered: _Mask, relabel: Relabel | None
     ) -> bool:
@@ -158,10 +169,13 @@ class Shapes(Step[list[ShapeBlock]]):
         return bool(self._is_shaped(groups.rows, replaces_lines=replaces_lines).any())
 
     def _is_shaped(self, rows: PackSelection, *, replaces_lines: bool) -> _Mask:
+        detail = rows.footer.shape_details.take(rows.row_group)
+        return detail >= self._detail_needed(replaces_lines=replaces_lines)
+
+    def _detail_needed(self, *, replaces_lines: bool) -> int:
         assert self.query is not None
         parses = self.query.parses(replaces_lines=replaces_lines)
-        detail = rows.footer.shape_details.take(rows.row_group)
-        return detail >= int(Detail.FIELDS if parses else Detail.WORDS)
+        return int(Detail.FIELDS if parses else Detail.WORDS)
 
     def _part_of(self, task: ScanTask, block: ShapeBlock) -> _Part | None:
         groups, ref = _rows_and_block_of(task)

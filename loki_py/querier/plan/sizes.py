@@ -22,8 +22,9 @@ BATCH_ROWS = 32_768
 SHAPED_ROWS = 150_000
 """The target rows of a batch: with lines, and with shapes in their place."""
 
-DIVIDED_RATIO = 3
-"""With workers, a batch of shapes is this much smaller, so that each gets some."""
+DIVIDED_RATIO = 4
+"""A batch of shapes is this much smaller if workers, or else a second core, would
+otherwise get none."""
 
 SEARCHED_RATIO = 4
 """A batch is this much larger if its lines are searched in place."""
