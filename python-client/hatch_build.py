@@ -25,10 +25,11 @@ sys.modules[__name__] = {PACKAGE}
 def files_of(source: Path) -> dict[str, str]:
     """Return the text of each file of the wheel, by its path."""
     files = {"loki_py/client.py": ALIAS, f"{PACKAGE}/py.typed": ""}
-    for path in (*source.glob("client/*.py"), source / "errors.py"):
+    for path in (*source.glob("client/**/*.py"), source / "errors.py"):
         text = path.read_text("utf-8").replace("from loki_py.client", f"from {PACKAGE}")
         text = text.replace("from loki_py.errors", f"from {PACKAGE}.errors")
-        files[f"{PACKAGE}/{path.name}"] = text
+        name = path.relative_to(source).as_posix().removeprefix("client/")
+        files[f"{PACKAGE}/{name}"] = text
     return files
 
 
@@ -40,7 +41,7 @@ class CopyClient(BuildHookInterface):
         included[str(checkout / "LICENSE")] = f"{PACKAGE}/LICENSE"
         for name, text in files_of(checkout / "loki_py").items():
             path = self._folder / name
-            path.parent.mkdir(exist_ok=True)
+            path.parent.mkdir(exist_ok=True, parents=True)
             path.write_text(text, "utf-8")
             included[str(path)] = name
 

@@ -92,7 +92,7 @@ MAY_DO_IO = {
     "ingester.tails", "ingester.wal.log", "ingester.wal.replay",
     "ingester.wal.segment_file",
     "lake.clickhouse", "lake.publishing", "lake.selection", "lake.sink",
-    "lake.snapshots", "lake.sql",
+    "lake.snapshots",
     "querier.context", "querier.exec", "querier.export", "querier.history",
     "querier.memory", "querier.metadata.service", "querier.meter", "querier.metrics",
     "querier.result_cache", "querier.running",

@@ -1,4 +1,4 @@
-"""Count what merges rewrite, and what SQL lacks, in a day of flushes that overlap.
+"""Count what merges rewrite, and what the lake lacks, in a day of flushes that overlap.
 
 A compactor runs in this process, on a simulated clock, with a round after each flush.
 Prints a JSON line for each kind of overlap.
@@ -12,10 +12,10 @@ from pathlib import Path
 
 from fakes.compactors import DAY, HOUR, NOON, S, World
 from fakes.flushes import flush
+from fakes.lakes import table_rows
 
 from bench.support.client import report
 from loki_py.base.runtime.logs import configure_logs
-from loki_py.lake.sql import live_table
 
 MIDNIGHT = NOON - DAY // 2
 KINDS = ("none", "whole seconds", "replicas", "an hour late", "a day late")
@@ -52,7 +52,7 @@ async def measure(world: World, kind: str, flushes: int, count: int) -> None:
         flush(world.store, rows, now_ns=now_ns, writer=writer)
         await world.run(closed=False)
         sizes |= {key: world.store.size(key) for key in world.objects("packs")}
-        found = sum(file.rows for file in live_table(world.space, "t").files)
+        found = table_rows(world)
         lacking.append(1 - found / (number * count))
     await world.run(after=2 * HOUR, closed=False)
     sizes |= {key: world.store.size(key) for key in world.objects("packs")}

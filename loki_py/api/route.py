@@ -44,6 +44,7 @@ from loki_py.errors import (
     ClientGone,
     EntriesMissing,
     RequestRejected,
+    Unavailable,
     ValidationFailed,
 )
 from loki_py.wire.push.advice import ROUTES
@@ -137,8 +138,8 @@ class LokiRoute(APIRoute):
                 status = sent.status if sent.is_whole else CLIENT_GONE_STATUS
                 if not sent.is_whole:
                     request.note_error(ClientGone("client closed the connection"))
-            except RequestRejected as error:
-                # The caller lost access, or the query was stopped, during the response.
+            except (RequestRejected, Unavailable) as error:
+                # During the response, the caller lost access or the query ended.
                 request.note_error(error)
                 _log.info("response aborted", route=self.gate.name, reason=str(error))
                 status = error.status

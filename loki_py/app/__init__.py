@@ -15,5 +15,6 @@ backend (`api.backends`), and a row in `routes`. They are `distributor`, `ingest
 `listeners`.
 
 `member` joins a cluster, `children` are further processes, and `checks` look for what
-is wrong. `kubernetes` serves the Helm chart.
+is wrong. `store_exports` reads a store without a server. `kubernetes` serves the Helm
+chart.
 """

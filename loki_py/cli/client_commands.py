@@ -17,7 +17,6 @@ import typer
 from loki_py.base.encoding.sizes import decimal_size_text
 from loki_py.cli.admin.backup_command import backup
 from loki_py.cli.admin.index_commands import verify
-from loki_py.cli.admin.sql_commands import sql
 from loki_py.cli.admin.status_commands import (
     accept_loss,
     ingesters,
@@ -45,6 +44,7 @@ from loki_py.cli.query.commands import LogQuery, Output, check_output, query, ta
 from loki_py.cli.query.insight_commands import changes, patterns, top_values
 from loki_py.cli.query.printing import EntryStyle, print_labels
 from loki_py.cli.query.runner import QueryRunner, print_lines
+from loki_py.cli.query.sql import sql
 from loki_py.cli.terminal import read_text, say, shown, shown_json
 from loki_py.client.connection import API, QUERY, Params, path_of
 

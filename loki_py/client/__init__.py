@@ -2,10 +2,11 @@
 
 Read in this order: `entries` (input and output types), `connection` (HTTP,
 retries) with `pools`, `bodies` (makes push bodies), `answers` and `frames` (decode
-responses), `paging`, `client`, `tail`, `delivery`, `handler`, `arrow` and `flight`.
+responses), `paging`, `client`, `tail`, `delivery`, `handler`, `arrow`, `flight`,
+`export` and `sql`. `spreadsheets` has the rule for CSV.
 
 Importing this package is cheap: each public name is imported on first use. Arrow,
-polars, pandas and websockets are imported only by the methods that need them.
+polars, pandas, DuckDB and websockets are imported only by the methods that need them.
 """
 
 import sys
@@ -20,8 +21,9 @@ if TYPE_CHECKING:
     from loki_py.client.delivery import Bounds
     from loki_py.client.entries import Entry
     from loki_py.client.flight import FlightClient
-    from loki_py.client.frames import Entries, Samples
+    from loki_py.client.frames import Entries, Samples, Table
     from loki_py.client.handler import LokiHandler
+    from loki_py.client.sql.failure import SqlFailed
     from loki_py.client.tail import Tail
 
 __all__ = [
@@ -32,6 +34,8 @@ __all__ = [
     "LokiHandler",
     "RequestFailed",
     "Samples",
+    "SqlFailed",
+    "Table",
     "Tail",
     "WrongKind",
 ]
@@ -47,6 +51,8 @@ _MODULES = {
     "LokiHandler": "handler",
     "RequestFailed": "connection",
     "Samples": "frames",
+    "SqlFailed": "sql.failure",
+    "Table": "frames",
     "Tail": "tail",
     "WrongKind": "answers",
 }

@@ -3,10 +3,11 @@
 import json
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from datetime import timedelta
+from dataclasses import replace
 from functools import partial
 from typing import Any, Literal, Self, TypeAlias
 from urllib.parse import quote
+from warnings import warn
 
 from loki_py.client.answers import (
     Rows,
@@ -29,19 +30,33 @@ from loki_py.client.connection import (
     QUERY,
     QUERY_RANGE,
     Connections,
+    RequestFailed,
     Server,
     certificate_of,
 )
-from loki_py.client.entries import NS_PER_S, Entry, Moment, ns_of, ns_of_span
-from loki_py.client.frames import Entries, Samples
+from loki_py.client.entries import (
+    NS_PER_S,
+    Entry,
+    Moment,
+    Span,
+    ns_of,
+    ns_of_span,
+    range_of,
+)
+from loki_py.client.frames import Entries, Samples, Table
 from loki_py.client.paging import Page, fetch_page, pages
 from loki_py.client.tail import Tail
 
-Span: TypeAlias = timedelta | float
 Direction: TypeAlias = Literal["forward", "backward"]
 
+
+class _Default(int):
+    """A limit that the caller has not chosen, and so may not expect."""
+
+
 PAGE_ENTRIES = 1000
-HOUR = timedelta(hours=1)
+LIMIT_DEFAULT = _Default(1000)
+_TRACE_CUT = "only the first "
 ALL = '{service_name=~".+"}'
 
 
@@ -53,8 +68,9 @@ class Client:
     is first retried with exponential backoff.
 
     A time is a `datetime` with a time zone, or nanoseconds since 1970. A duration is a
-    `timedelta` or a number of seconds. Ranges exclude `end`. The default `end` is now,
-    the default `start` an hour before `end`.
+    `timedelta`, a number of seconds, or a text such as `2h`. Ranges exclude `end`,
+    whose default is now. They begin at `start`, or `since` before `end`; by default an
+    hour before it.
     """
 
     def __init__(
@@ -109,7 +125,7 @@ class Client:
         return client
 
     def _use(self, connections: Connections) -> None:
-        self._connections, self._server = connections, connections.server
+        self.connections, self._server = connections, connections.server
         self._get = connections.get
 
     def __enter__(self) -> Self:
@@ -120,7 +136,7 @@ class Client:
 
     def close(self) -> None:
         """Close connections; the client may still be used and opens new ones."""
-        self._connections.close()
+        self.connections.close()
 
     def push(self, entries: Iterable[Entry]) -> int:
         """Store entries and return their number; they are durable when this returns.
@@ -171,7 +187,7 @@ class Client:
     def _push(self, items: Iterable[Item]) -> int:
         pushed = 0
         for body, count in bodies(items):
-            self._connections.post(PUSH, body, JSON_HEADERS)
+            self.connections.post(PUSH, body, JSON_HEADERS)
             pushed += count
         return pushed
 
@@ -181,25 +197,34 @@ class Client:
         *,
         start: Moment | None = None,
         end: Moment | None = None,
-        limit: int | None = 1000,
+        since: Span | None = None,
+        limit: int | None = LIMIT_DEFAULT,
         direction: Direction = "backward",
         page_entries: int = PAGE_ENTRIES,
     ) -> Entries:
         """Return the entries of a log query.
 
         Args:
-            limit: the maximum number of entries; None returns all. To read all entries
-                without holding them in memory, use `query_pages`.
+            limit: the maximum number of entries; None returns all. See
+                `Entries.is_truncated`. To read all entries without holding them in
+                memory, use `query_pages`.
             direction: `backward` returns the newest first, `forward` the oldest.
             page_entries: entries per request.
 
         Raises: WrongKind for a metric query.
         """
-        rows = Rows()
-        found = self._pages(query, start, end, limit, direction, page_entries)
-        for page in found:
-            rows.append(page)
-        return Entries(rows)
+        rows, times_ns = Rows(), range_of(start, end, since)
+        # One more entry tells whether the limit has cut the result.
+        wanted = None if limit is None else limit + 1
+        is_truncated = False
+        try:
+            for page in self._pages(query, times_ns, wanted, direction, page_entries):
+                rows.append(page)
+        except RequestFailed as error:
+            is_truncated = error.status == 400 and len(rows.lines) == limit
+            if not is_truncated:  # else its last timestamp fills a whole response
+                raise
+        return _first_entries(rows, limit, is_truncated=is_truncated)
 
     def query_pages(
         self,
@@ -207,19 +232,20 @@ class Client:
         *,
         start: Moment | None = None,
         end: Moment | None = None,
+        since: Span | None = None,
         limit: int | None = None,
         direction: Direction = "backward",
         page_entries: int = PAGE_ENTRIES,
     ) -> Iterator[Entries]:
         """Yield the entries of a log query page by page, see `query`."""
-        found = self._pages(query, start, end, limit, direction, page_entries)
+        times_ns = range_of(start, end, since)
+        found = self._pages(query, times_ns, limit, direction, page_entries)
         return (Entries(rows) for rows in found)
 
     def _pages(
         self,
         query: str,
-        start: Moment | None,
-        end: Moment | None,
+        times_ns: tuple[int, int],
         limit: int | None,
         direction: Direction,
         page_entries: int,
@@ -228,9 +254,38 @@ class Client:
             raise ValueError(f"direction is forward or backward, not {direction!r}")
         if page_entries < 1:
             raise ValueError(f"a page must have at least one entry, not {page_entries}")
-        fetch = partial(fetch_page, self._connections, query)
-        whole = Page(*range_of(start, end), page_entries, direction == "forward")
+        fetch = partial(fetch_page, self.connections, query)
+        whole = Page(*times_ns, page_entries, direction == "forward")
         return pages(fetch, whole, entries_max=limit)
+
+    def sql(
+        self,
+        statement: str,
+        *,
+        start: Moment | None = None,
+        end: Moment | None = None,
+        since: Span | None = None,
+        step: Span | None = None,
+    ) -> Table:
+        """Run SQL on `logs` and `logql('…')`; see docs/query/sql.md.
+
+        Without `start` and `since`, the tables have every stored line.
+
+        Raises: SqlFailed.
+        """
+        from loki_py.client.export import ExportQuery, exported  # noqa: PLC0415
+        from loki_py.client.sql.database import Options, database_of  # noqa: PLC0415
+
+        asked = ExportQuery("", step_ns=ns_of_span(step or 0))
+        if start is not None or since is not None:
+            start_ns, end_ns = range_of(start, end, since)
+            asked = replace(asked, start_ns=start_ns, end_ns=end_ns)
+        elif end is not None:
+            asked = replace(asked, end_ns=ns_of(end))
+        warnings: list[str] = []
+        source = partial(exported, self.connections, warn=warnings.append)
+        with database_of(source, Options(asked, warnings.append)) as database:
+            return Table(database.table_of(statement), [*dict.fromkeys(warnings)])
 
     def query_samples(
         self,
@@ -238,6 +293,7 @@ class Client:
         *,
         start: Moment | None = None,
         end: Moment | None = None,
+        since: Span | None = None,
         step: Span | None = None,
     ) -> Samples:
         """Return the values of a metric query in a range.
@@ -247,7 +303,7 @@ class Client:
 
         Raises: WrongKind for a log query.
         """
-        params = [("query", query), *_range_params(start, end)]
+        params = [("query", query), *_range_params(start, end, since)]
         if step is not None:
             params.append(("step", f"{ns_of_span(step) / NS_PER_S:.9f}"))
         return Samples(*decode_samples(self._get(QUERY_RANGE, params)))
@@ -268,9 +324,10 @@ class Client:
         selector: str | None = None,
         start: Moment | None = None,
         end: Moment | None = None,
+        since: Span | None = None,
     ) -> list[str]:
         """Return the label names of the streams that `selector` matches."""
-        params = _range_params(start, end, selector=selector)
+        params = _range_params(start, end, since, selector=selector)
         return decode_list(self._get(f"{API}/labels", params))
 
     def label_values(
@@ -280,17 +337,22 @@ class Client:
         selector: str | None = None,
         start: Moment | None = None,
         end: Moment | None = None,
+        since: Span | None = None,
     ) -> list[str]:
         """Return the values of a label in the streams that `selector` matches."""
-        params = _range_params(start, end, selector=selector)
+        params = _range_params(start, end, since, selector=selector)
         path = f"{API}/label/{quote(name, safe='')}/values"
         return decode_list(self._get(path, params))
 
     def series(
-        self, *selectors: str, start: Moment | None = None, end: Moment | None = None
+        self,
+        *selectors: str,
+        start: Moment | None = None,
+        end: Moment | None = None,
+        since: Span | None = None,
     ) -> list[dict[str, str]]:
         """Return the label sets of the streams that one of `selectors` matches."""
-        params = _range_params(start, end)
+        params = _range_params(start, end, since)
         params += [("match[]", selector) for selector in selectors]
         return decode_list(self._get(f"{API}/series", params))
 
@@ -300,10 +362,14 @@ class Client:
         *,
         start: Moment | None = None,
         end: Moment | None = None,
+        since: Span | None = None,
         limit: int = 20,
     ) -> dict[str, Any]:
         """Return what changed from the time before; see docs/query/insights.md."""
-        params = [*_range_params(start, end, selector=query), ("limit", str(limit))]
+        params = [
+            *_range_params(start, end, since, selector=query),
+            ("limit", str(limit)),
+        ]
         return decode_insight(self._get(f"{API}/insights/changes", params))
 
     def patterns(
@@ -312,10 +378,14 @@ class Client:
         *,
         start: Moment | None = None,
         end: Moment | None = None,
+        since: Span | None = None,
         limit: int = 50,
     ) -> dict[str, Any]:
         """Return a log query's most frequent patterns; see docs/query/insights.md."""
-        params = [*_range_params(start, end, selector=query), ("limit", str(limit))]
+        params = [
+            *_range_params(start, end, since, selector=query),
+            ("limit", str(limit)),
+        ]
         return decode_insight(self._get(f"{API}/insights/patterns", params))
 
     def trace(
@@ -325,12 +395,18 @@ class Client:
         query: str = ALL,
         start: Moment | None = None,
         end: Moment | None = None,
-        limit: int = 1000,
+        since: Span | None = None,
+        limit: int = LIMIT_DEFAULT,
     ) -> Entries:
         """Return the entries with an id in line, metadata or labels, oldest first."""
-        params = [*_range_params(start, end, selector=query), ("limit", str(limit))]
+        params = [
+            *_range_params(start, end, since, selector=query),
+            ("limit", str(limit)),
+        ]
         body = self._get(f"{API}/insights/trace", [*params, ("id", trace_id)])
-        return Entries(decode_rows(body, forward=True))
+        rows = decode_rows(body, forward=True)
+        is_truncated = any(each.startswith(_TRACE_CUT) for each in rows.warnings)
+        return _first_entries(rows, limit, is_truncated=is_truncated)
 
     def ingesters(self) -> list[dict[str, Any]]:
         """Return the tenant's ingesters; see docs/operate/status.md. Needs `admin`."""
@@ -341,6 +417,7 @@ class Client:
         query: str,
         *,
         start: Moment | None = None,
+        since: Span | None = None,
         delay_s: int = 0,
         limit: int = 100,
     ) -> Tail:
@@ -352,26 +429,28 @@ class Client:
                 can sort them.
             limit: the maximum number of stored entries to return before the new ones.
         """
-        start_ns = time.time_ns() - ns_of_span(HOUR) if start is None else ns_of(start)
+        start_ns, _ = range_of(start, time.time_ns(), since)
         return Tail(
             self._server, query, start_ns=start_ns, delay_s=delay_s, limit=limit
         )
 
 
-def range_of(start: Moment | None, end: Moment | None) -> tuple[int, int]:
-    """Return start and end in nanoseconds.
-
-    The default end is one second from now, to include entries pushed just now.
-    """
-    end_ns = time.time_ns() + NS_PER_S if end is None else ns_of(end)
-    start_ns = end_ns - ns_of_span(HOUR) if start is None else ns_of(start)
-    return start_ns, end_ns
+def _first_entries(rows: Rows, limit: int | None, *, is_truncated: bool) -> Entries:
+    if limit is not None and len(rows.lines) > limit:
+        rows, is_truncated = rows.taken([*range(limit)]), True
+    if is_truncated and limit is LIMIT_DEFAULT:
+        warn(f"the limit has cut the result to {len(rows.lines)} entries", stacklevel=3)
+    return Entries(rows, is_truncated=is_truncated)
 
 
 def _range_params(
-    start: Moment | None, end: Moment | None, *, selector: str | None = None
+    start: Moment | None,
+    end: Moment | None,
+    since: Span | None,
+    *,
+    selector: str | None = None,
 ) -> list[tuple[str, str]]:
-    start_ns, end_ns = range_of(start, end)
+    start_ns, end_ns = range_of(start, end, since)
     params = [("start", str(start_ns)), ("end", str(end_ns))]
     if selector is not None:
         params.append(("query", selector))

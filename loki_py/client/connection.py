@@ -8,10 +8,11 @@ import random
 import re
 import ssl
 import time
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from typing import TypeAlias
+from functools import partial
+from typing import TypeAlias, TypeVar
 from urllib.parse import SplitResult, unquote, urlencode, urlsplit
 
 import urllib3
@@ -25,6 +26,8 @@ from loki_py.client.pools import (
 )
 from loki_py.errors import LokiError
 
+T = TypeVar("T")
+
 BACKOFF_S_MIN = 0.5
 BACKOFF_S_MAX = 30.0
 IDLE_CONNECTIONS_MAX = 8
@@ -32,6 +35,7 @@ AUTHORIZATION = "Authorization"
 NO_TLS = "WRONG_VERSION_NUMBER"
 _NOT_IN_HEADERS = re.compile("[\\x00-\\x08\\x0a-\\x1f\\x7f]|[^\\x00-\\xff]")
 RETRIED = frozenset({429, 500, 502, 503, 504})
+_FORM = {"Content-Type": "application/x-www-form-urlencoded"}
 
 API = "/loki/api/v1"
 QUERY, QUERY_RANGE = f"{API}/query", f"{API}/query_range"
@@ -275,10 +279,32 @@ class Connections:
 
         Raises: RequestFailed; after retries, the error of the last attempt.
         """
+        send = partial(self._request_once, method, path, body, headers or {})
+        return self._retrying(send, retries_max).data
+
+    @contextmanager
+    def stream(self, path: str, params: Params) -> "Iterator[urllib3.BaseHTTPResponse]":
+        """Post a query, and yield its unread response; close it after the block.
+
+        Raises: RequestFailed, also if the connection breaks within the block.
+        """
+        path, form = self._path_to_get(path, ()), urlencode(params).encode()
+        send = partial(self._request_once, "POST", path, form, _FORM, is_read=False)
+        response = self._retrying(send, self._retries_max)
+        try:
+            yield response
+        except urllib3.exceptions.HTTPError as error:
+            cut = f"the response of {self.server.url} was cut: {cause_of(error)}"
+            raise RequestFailed(cut) from error
+        finally:
+            response.close()  # the store stops a query whose client has gone
+            response.release_conn()
+
+    def _retrying(self, send: Callable[[], T], retries_max: int) -> T:
         attempt = 0
         while True:
             try:
-                return self._request_once(method, path, body, headers or {})
+                return send()
             except RequestFailed as error:
                 attempt += 1
                 if not error.is_retryable or attempt > retries_max:
@@ -294,8 +320,14 @@ class Connections:
             close_pools(manager)
 
     def _request_once(
-        self, method: str, path: str, body: bytes | None, headers: Mapping[str, str]
-    ) -> bytes:
+        self,
+        method: str,
+        path: str,
+        body: bytes | None,
+        headers: Mapping[str, str],
+        *,
+        is_read: bool = True,
+    ) -> "urllib3.BaseHTTPResponse":
         if os.getpid() != self._pid:
             # After a fork, drop the parent's sockets; processes must not share them.
             self._manager, self._pid = None, os.getpid()
@@ -310,6 +342,7 @@ class Connections:
                 redirect=False,
                 retries=False,
                 decode_content=False,
+                preload_content=is_read,
                 timeout=self.server.timeout_s,
             )
 
@@ -320,13 +353,14 @@ class Connections:
                 with suppress(urllib3.exceptions.ProtocolError):
                     response = exchange()
             response = response or exchange()
+            if response.status < 300:
+                return response
+            reason = response.data
         except (OSError, urllib3.exceptions.HTTPError) as error:
             self.close()  # so that renewed certificates are read again
             raise self.server.no_answer(cause_of(error)) from error
-        if response.status < 300:
-            return response.data
         retry_after = response.headers.get("Retry-After", "")
-        raise self.server.refusal(response.status, response.data, retry_after)
+        raise self.server.refusal(response.status, reason, retry_after)
 
     def _new_manager(self) -> urllib3.PoolManager:
         server = self.server

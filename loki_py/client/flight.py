@@ -13,9 +13,8 @@ from loki_py.client.arrow import pa  # first, because it explains a missing pyar
 # isort: split
 from pyarrow import flight
 
-from loki_py.client.client import Span, range_of
 from loki_py.client.connection import RequestFailed
-from loki_py.client.entries import Moment, ns_of_span
+from loki_py.client.entries import Moment, Span, ns_of_span, range_of
 
 PUSH_BATCH_BYTES = 1 << 20
 """The target size of a pushed batch, chosen below the rate limit's default burst."""
@@ -76,6 +75,7 @@ class FlightClient:
         *,
         start: Moment | None = None,
         end: Moment | None = None,
+        since: Span | None = None,
         step: Span | None = None,
         columns: Sequence[str] | None = None,
     ) -> "pa.RecordBatchReader":
@@ -88,7 +88,7 @@ class FlightClient:
             columns: the labels, metadata or parsed fields that each get a column. By
                 default, all of them are in the map columns `labels` and `metadata`.
         """
-        start_ns, end_ns = range_of(start, end)
+        start_ns, end_ns = range_of(start, end, since)
         ticket = {"query": query, "start": start_ns, "end": end_ns, "columns": columns}
         if step is not None:
             ticket["step"] = ns_of_span(step)

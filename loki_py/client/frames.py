@@ -1,4 +1,4 @@
-"""Results of queries: entries and samples, as rows, Arrow, polars or pandas.
+"""Results of queries: entries, samples and SQL's, as rows, Arrow, polars or pandas.
 
 The columns are `timestamp`, then `line` or `value`, then one per label. If a label has
 the name of another column, `_label` is appended to the label's column name.
@@ -31,7 +31,7 @@ class _Frame(ABC):
 
     @abstractmethod
     def to_arrow(self) -> Any:
-        """Return a `pyarrow.Table`; timestamps are nanoseconds in UTC."""
+        """Return a `pyarrow.Table`; timestamps are in UTC."""
 
     def to_polars(self) -> "pl.DataFrame":
         """Return a polars frame."""
@@ -56,10 +56,14 @@ class Entries(_Frame):
 
     In tables, the labels of streams are dictionary columns. Structured metadata and
     labels from the query's parsers are string columns.
+
+    Attributes:
+        is_truncated: whether more entries match than the limit has allowed.
     """
 
-    def __init__(self, rows: Rows) -> None:
+    def __init__(self, rows: Rows, *, is_truncated: bool = False) -> None:
         self._rows, self._warnings = rows, rows.warnings
+        self.is_truncated = is_truncated
 
     @property
     def lines(self) -> list[str]:
@@ -79,7 +83,8 @@ class Entries(_Frame):
             yield Entry(rows.streams[stream], line, timestamp_ns, metadata)
 
     def __repr__(self) -> str:
-        return f"<{len(self)} entries of {len(self._rows.streams)} streams>"
+        cut = ", truncated by the limit" if self.is_truncated else ""
+        return f"<{len(self)} entries of {len({*self._rows.stream})} streams{cut}>"
 
     def to_arrow(self) -> Any:
         from loki_py.client.arrow import pa  # noqa: PLC0415  # slow to import
@@ -157,6 +162,30 @@ class Samples(_Frame):
             values = [found.labels.get(name) for found in series]
             columns[_column_name(name)] = _dictionary(values, index)
         return pa.table(columns)
+
+
+class Table(_Frame):
+    """The result of SQL; iterating yields each row as a dictionary."""
+
+    def __init__(self, table: Any, warnings: list[str]) -> None:
+        self._table, self._warnings = table, warnings
+
+    def __len__(self) -> int:
+        return len(self._table)
+
+    def __iter__(self) -> Iterator[dict[str, Any]]:
+        for batch in self._table.to_batches():
+            yield from batch.to_pylist()
+
+    def __repr__(self) -> str:
+        return f"<{len(self)} rows of {', '.join(self._table.column_names)}>"
+
+    def __arrow_c_stream__(self, requested_schema: object = None) -> object:
+        """Let any library read it, as in `polars.DataFrame(result)`."""
+        return self._table.__arrow_c_stream__(requested_schema)
+
+    def to_arrow(self) -> Any:
+        return self._table
 
 
 def _column_name(label: str) -> str:

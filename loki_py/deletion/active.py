@@ -5,7 +5,7 @@ REFRESH_NS. So is the accepted retention, if the tenant's is less than a day.
 """
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Protocol
@@ -13,7 +13,7 @@ from typing import Protocol
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.lru import Lru
 from loki_py.base.time_units import NS_PER_S
-from loki_py.config.limits import Overrides
+from loki_py.config.limits import Limits, Overrides
 from loki_py.deletion.requests import tombstone_of
 from loki_py.deletion.retention import is_brief, retention_of, until_confirmed
 from loki_py.deletion.store import DeleteStore
@@ -76,6 +76,7 @@ class ActiveTombstones:
         overrides: Overrides,
         clock: Clock,
         accepted: AcceptedRetentions | None = None,
+        retention_of: Callable[[Limits], Retention] = retention_of,
     ) -> None:
         self._store, self._accepted = store, accepted
         self._overrides = overrides

@@ -5,6 +5,5 @@ each change, and everything else reads the newest snapshot.
 
 Reading order: `table` defines the contents of a snapshot, `selection` chooses its
 packs, and `snapshots` locates it in the store. `publishing` writes snapshots, which
-`iceberg` encodes. `sql` queries the table. `sink` copies the table to ClickHouse using
-`clickhouse`.
+`iceberg` encodes. `sink` copies the table to ClickHouse using `clickhouse`.
 """

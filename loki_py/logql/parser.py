@@ -32,8 +32,13 @@ def parse(text: str) -> Expr:
     return _cached(text) if len(text) <= PARSED_CHARS_MAX else _checked(text)
 
 
-def _checked(text: str) -> Expr:
-    expr = parse_syntax(text)
+def parse_export(text: str) -> Expr:
+    """Like `parse`, but a log query may select every stream, as `{}` does."""
+    return _checked(text, allows_any=True)
+
+
+def _checked(text: str, *, allows_any: bool = False) -> Expr:
+    expr = _parse(text, allows_any_selector=allows_any)
     check_stages(expr)
     return as_in_loki(expr)
 

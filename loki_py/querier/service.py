@@ -145,24 +145,27 @@ class Querier:
 
         Raises: RequestRejected, Unavailable.
         """
-        query = self._range_query(tenant, request)
+        query = self._range_query(tenant, request, parse(request.query))
         if self._forward is not None:
             async with self.deadline(tenant):
                 if found := await self._forward(tenant, request, self._sources):
                     return found
         return await self._response(tenant, query, explain=request.explain)
 
-    def log_spec(self, tenant: str, request: RangeRequest) -> QuerySpec | None:
+    def spec_of(
+        self, tenant: str, request: RangeRequest, expr: ast.Expr
+    ) -> QuerySpec | None:
         """Return the query clamped to the tenant's limits; None if it is too old.
 
         Raises: RequestRejected.
         """
-        query = self._range_query(tenant, request)
+        query = self._range_query(tenant, request, expr)
         return None if query.is_too_old else query.spec
 
-    def _range_query(self, tenant: str, request: RangeRequest) -> "_Query":
+    def _range_query(
+        self, tenant: str, request: RangeRequest, expr: ast.Expr
+    ) -> "_Query":
         limits = self._overrides.limits_of(tenant)
-        expr = parse(request.query)
         rules.check_query(
             limits, request.query, expr, tags=request.tags, is_rule=request.is_rule
         )
@@ -364,9 +367,19 @@ class Querier:
                 queued.close()
                 yield meter
 
-    async def scan(self, context: QueryContext, leaf: LeafScan) -> LeafOutcome:
-        """Select, plan and execute one leaf; its evaluator then holds the result."""
+    async def scan(
+        self,
+        context: QueryContext,
+        leaf: LeafScan,
+        warn: Callable[[Sequence[str]], None] = lambda _: None,
+    ) -> LeafOutcome:
+        """Select, plan and execute one leaf; its evaluator then holds the result.
+
+        Args:
+            warn: gets the leaf's warnings before any entry is read.
+        """
         selected = await self._sources.select(context.tenant, leaf.scan)
+        warn(selected.warnings)
         return await self._scan(context, leaf, selected)
 
     async def _scan(

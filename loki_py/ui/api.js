@@ -30,15 +30,23 @@ export function urlOf(path, params = {}) {
 /** Return the UTF-8 of a header's value, one character for each byte, as `fetch` requires. */
 const bytesOf = (text) => String.fromCharCode(...new TextEncoder().encode(text));
 
-/** Send a request and return the response as JSON or text. Throws `HttpError`.
+/** Send a request and return the unread response. Throws `HttpError`.
  * @param {RequestInit} [options]
  */
-export async function request(path, params = {}, options = {}) {
+async function send(path, params, options = {}) {
   const { headers, ...init } = options;
   const tenant = state.tenant ? { "X-Scope-OrgID": bytesOf(state.tenant) } : {};
   const allHeaders = { Accept: "application/json", ...tenant, ...headers };
   const response = await fetch(urlOf(path, params), { headers: allHeaders, ...init });
   if (!response.ok) throw new HttpError(response.status, await response.text());
+  return response;
+}
+
+/** Send a request and return the response as JSON or text. Throws `HttpError`.
+ * @param {RequestInit} [options]
+ */
+export async function request(path, params = {}, options = {}) {
+  const response = await send(path, params, options);
   const type = response.headers.get("content-type") ?? "";
   return type.startsWith("application/json") ? response.json() : response.text();
 }
@@ -48,12 +56,41 @@ export async function request(path, params = {}, options = {}) {
  * Warnings are shown here, so that no view can forget them. */
 async function responseOf(path, params, init) {
   const body = await request(`loki/api/v1/${path}`, { ...chosenParams(), ...params }, init);
-  const { warnings = [] } = body;
+  return { data: body.data ?? body, isPartial: showWarnings(body.warnings ?? []) };
+}
+
+/** Show warnings; return whether they say that the response is partial. */
+function showWarnings(warnings) {
   const partial = warnings.find(saysPartial);
   const others = warnings.filter((each) => !saysPartial(each));
   if (partial) mark(partial);
   if (others.length) warn(`Warning: ${others.join("; ")}`);
-  return { data: body.data ?? body, isPartial: Boolean(partial) };
+  return Boolean(partial);
+}
+
+/** Pass all entries of a query to `onRecords` as JSON texts, oldest first; return whether they are
+ * partial. Throws if the export is cut. */
+export async function exportOf(query, { fromMs, toMs }, onRecords, signal) {
+  const range = { start: nsOf(fromMs), end: nsOf(toMs), direction: "forward" };
+  const params = { ...chosenParams(), query, ...range };
+  const response = await send("loki/api/v1/export", params, { signal });
+  const isPartial = showWarnings(JSON.parse(response.headers.get("x-export-warnings") ?? "[]"));
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+  let [rest, cause] = ["", null];
+  try {
+    for (let read = await reader.read(); !read.done; read = await reader.read()) {
+      const records = (rest + read.value).split("\n");
+      rest = records.pop();
+      if (records.length) onRecords(records);
+    }
+  } catch (error) {
+    if (isAborted(error)) throw error;
+    cause = error;
+  }
+  // A failed export ends with a quote and its reason.
+  if (rest.startsWith('"')) throw new Error(rest.slice(1));
+  if (rest || cause) throw new Error("the export is incomplete: its connection broke", { cause });
+  return isPartial;
 }
 
 /** Request a route under `loki/api/v1/`; return the response's `data` field, or else its body. */

@@ -1,27 +1,23 @@
 /** Downloads all matching lines as plain text, JSON lines or CSV. */
 
-import { isAborted, linesAfter, linesOf } from "./api.js";
+import { exportOf, isAborted } from "./api.js";
 import { button, el, showToast } from "./dom.js";
 import { fieldsIn } from "./parse.js";
 import { item, openMenu } from "./popup.js";
-import { pageLines } from "./reading.js";
-import { countOf, msOf, nsOf } from "./time.js";
+import { countOf } from "./time.js";
 
+/** The number of entries that are printed at once. */
 const PAGE = 5_000;
-const isoTimestampOf = ({ ns }) =>
-  `${new Date(msOf(ns)).toISOString().slice(0, -1)}${ns.slice(-6)}Z`;
+
+const entriesOf = (records) => records.map((record) => JSON.parse(record));
 
 const FORMATS = {
-  "Lines (.log)": { end: "log", print: (entries) => entries.map(({ line }) => `${line}\n`) },
-  "JSON lines (.jsonl)": {
-    end: "jsonl",
-    print: (entries) =>
-      entries.map((entry) => {
-        const { line, stream, metadata, parsed } = entry;
-        return `${JSON.stringify({ timestamp: isoTimestampOf(entry), line, labels: stream, metadata, parsed })}\n`;
-      }),
+  "Lines (.log)": {
+    end: "log",
+    print: (records) => entriesOf(records).map(({ line }) => `${line}\n`),
   },
-  "Table (.csv)": { end: "csv", print: printTable },
+  "JSON lines (.jsonl)": { end: "jsonl", print: (records) => records.map((text) => `${text}\n`) },
+  "Table (.csv)": { end: "csv", print: (records, saved) => printTable(entriesOf(records), saved) },
 };
 
 /** Let the user choose a format, then save all lines of a query. */
@@ -42,8 +38,8 @@ export function cellOf(value) {
  *
  * Fields that first appear on later pages go into the last column, as JSON. */
 function printTable(entries, saved) {
-  const all = entries.map(({ line, stream, metadata, parsed }) =>
-    Object.assign({}, stream, metadata, fieldsIn(line), parsed),
+  const all = entries.map(({ line, labels, metadata }) =>
+    Object.assign({}, fieldsIn(line), labels, metadata),
   );
   const isFirst = !saved.columns;
   saved.columns ??= [...new Set(all.flatMap(Object.keys))].sort();
@@ -51,13 +47,13 @@ function printTable(entries, saved) {
   const rows = entries.map((entry, at) => {
     const others = Object.entries(all[at]).filter(([name]) => !columns.includes(name));
     const more = others.length ? JSON.stringify(Object.fromEntries(others)) : "";
-    return [isoTimestampOf(entry), entry.line, ...columns.map((name) => all[at][name] ?? ""), more];
+    return [entry.timestamp, entry.line, ...columns.map((name) => all[at][name] ?? ""), more];
   });
   const header = isFirst ? [["timestamp", "line", ...columns, "other fields"]] : [];
   return [...header, ...rows].map((row) => `${row.map(cellOf).join(",")}\r\n`);
 }
 
-async function save(query, { fromMs, toMs }, { end, print }) {
+async function save(query, range, { end, print }) {
   const controller = new AbortController();
   const [progress, saved, parts] = [el("span"), {}, []];
   const bar = el(
@@ -68,22 +64,21 @@ async function save(query, { fromMs, toMs }, { end, print }) {
   );
   document.body.append(bar);
   try {
-    const range = { start: nsOf(fromMs), end: nsOf(toMs), limit: await pageLines(PAGE) };
-    let [count, page] = [0, await linesOf(query, range, controller.signal)];
-    let { isPartial } = page;
-    while (page.entries.length) {
-      count += page.entries.length;
+    let [count, page] = [0, []];
+    // Make a Blob of each page, because the browser can keep Blobs on disk instead of in memory.
+    const keep = () => parts.push(new Blob(print(page.splice(0), saved)));
+    const add = (records) => {
+      count += records.length;
+      page = page.concat(records);
       progress.textContent = `${countOf(count)} lines`;
-      // Make a Blob of each page, because the browser can keep Blobs on disk instead of in memory.
-      parts.push(new Blob(print(page.entries, saved)));
-      if (page.isLast || page.entries.length < range.limit / 2) break;
-      page = await linesAfter(page.entries, query, range, controller.signal);
-      isPartial ||= page.isPartial;
-    }
+      if (page.length >= PAGE) keep();
+    };
+    const isPartial = await exportOf(query, range, add, controller.signal);
+    keep();
     const blobUrl = URL.createObjectURL(new Blob(parts));
     el("a", {
       href: blobUrl,
-      download: `logs-${new Date(fromMs).toISOString().slice(0, 16)}${isPartial ? "-partial" : ""}.${end}`,
+      download: `logs-${new Date(range.fromMs).toISOString().slice(0, 16)}${isPartial ? "-partial" : ""}.${end}`,
     }).click();
     if (isPartial) showToast("The file is partial: lines may be missing");
     setTimeout(() => URL.revokeObjectURL(blobUrl), 6e4);

@@ -22,7 +22,7 @@ export const list = new LineList(byId("lines"));
 export const isCheap = (query) => !partsOf(query)?.stages.length && !isMetric(query);
 
 /** Return the page size `wanted`, capped by the tenant's limit on entries per query. */
-export async function pageLines(wanted = MORE_LINES) {
+async function pageLines(wanted = MORE_LINES) {
   const { limits = {} } = await requestLoki("drilldown-limits").catch(() => ({}));
   return Math.min(wanted, limits.max_entries_limit_per_query || wanted);
 }

@@ -7,10 +7,10 @@ import polars as pl
 import pytest
 from fakes.compactors import HOUR, NOON, S, rows
 from fakes.flushes import flush
+from fakes.lakes import table_rows
 
 from loki_py.compaction import schedule
 from loki_py.compaction.catalog import pack_keys_of
-from loki_py.lake.sql import live_table
 
 SWITCH = {"app": "switch"}
 
@@ -19,10 +19,6 @@ SWITCH = {"app": "switch"}
 def no_file_is_tiny(monkeypatch, world):
     monkeypatch.setattr(schedule, "TINY_PACK_SHARE", 0)
     world.clock.time_ns = NOON + HOUR
-
-
-def table_rows(world):
-    return sum(file.rows for file in live_table(world.space, "t").files)
 
 
 async def flush_and_merge(world, found, **how):

@@ -289,7 +289,7 @@ def test_query_beyond_the_memory_costs_a_worker_and_no_line(engine, image, tenan
 
 USE_LIBRARIES = """
 import importlib, pkgutil, boto3, loki_py
-import clickhouse_connect, duckdb, fsspec, mcp, pyiceberg.manifest
+import clickhouse_connect, mcp, pyiceberg.manifest
 for module in pkgutil.walk_packages(loki_py.__path__, "loki_py."):
     if not module.name.endswith("__main__"):
         importlib.import_module(module.name)
@@ -306,7 +306,7 @@ def test_pruned_image_with_extras_has_what_the_program_loads(engine, images, ima
 
     plain = "run", *options, "--entrypoint=python", image, "-c"
     engine(*plain, "import authlib, google.auth, obstore, redis")
-    assert "No module named" in engine.attempt(*plain, "import duckdb").stderr
+    assert "No module named" in engine.attempt(*plain, "import pyiceberg").stderr
     services = engine("run", *options, "--entrypoint=python", full, "-c", USE_LIBRARIES)
 
     assert services.split() == ["s3", "signin", "sqs", "sso", "sso-oidc", "sts"]

@@ -32,7 +32,7 @@ from fakes.trino_servers import TrinoError, trino
 from launcher.minio import ACCESS_KEY, SECRET_KEY
 from loki_py.lake.table import SnapshotPart
 
-PAGE = (Path(__file__).parents[2] / "docs/query/sql.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs/query/lake.md").read_text()
 COUNTS = """
 SELECT service_name, detected_level, floor(to_unixtime("timestamp") / 3600), count(*)
 FROM loki.shop.logs GROUP BY 1, 2, 3

@@ -13,9 +13,12 @@ import polars as pl
 from fakes.compactors import DAY, DELAY, HOUR, S, World
 
 from loki_py.client import Client, Entry
+from loki_py.compaction.catalog import Catalog
+from loki_py.compaction.index_jobs import summarize
 from loki_py.lake.publishing import Publisher
+from loki_py.lake.selection import table_of
 from loki_py.lake.snapshots import committed, key_of, snapshots_of
-from loki_py.lake.table import SnapshotPart
+from loki_py.lake.table import LakeTable, SnapshotPart
 from loki_py.storage.filesystem import FilesystemStore
 
 MIDNIGHT = time.time_ns() // DAY * DAY - DAY
@@ -56,6 +59,14 @@ class LakeWorld(World):
             tenant, committed(self.snapshots(tenant))[-1], SnapshotPart.METADATA
         )
         return StaticTable.from_metadata(f"file://{self.root}/{key}")
+
+
+def table_rows(world):
+    """Return how many rows a snapshot of the current index would have."""
+    index = summarize(world.space, "t")
+    catalog = Catalog(damaged=index.damaged)
+    catalog.add(index.files)
+    return sum(f.rows for f in table_of(world.store, catalog, LakeTable()).files)
 
 
 def lines_of(table):

@@ -3,7 +3,6 @@
 import csv
 import io
 import re
-import shlex
 from pathlib import Path
 
 import polars as pl
@@ -32,7 +31,7 @@ pytestmark = [
     pytest.mark.filterwarnings("ignore:Iceberg scan planning with the polars_iceberg"),
 ]
 
-PAGE = (Path(__file__).parents[2] / "docs/query/sql.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs/query/lake.md").read_text()
 ENTRIES = list(entries_of())
 COUNTS = expected_counts(ENTRIES)
 
@@ -199,8 +198,6 @@ def test_catalog_tells_a_reader_not_to_report_its_scans(server):
 
 
 def test_examples_in_the_docs_run(server):
-    commands = re.findall(r'^loki-py sql ((?:[^"\n]|"[^"]*")+)', PAGE, re.MULTILINE)
-    printed = [sql_of(server, *shlex.split(each)).stdout for each in commands]
     port = server.settings["lake.flight_listen_port"]
     names = {"TOKEN": secret_of("shop")}
     # `test_spark_and_daft.py` runs the examples of the subsections.
@@ -209,8 +206,4 @@ def test_examples_in_the_docs_run(server):
         local = code.replace("localhost:3100", f"127.0.0.1:{server.port}")
         exec(local.replace("localhost:8815", f"127.0.0.1:{port}"), names)
 
-    assert [" ".join(each.split()) for each in printed] == [
-        "service_name errors cart 171 checkout 200 search 200",
-        "service_name lines cart 171 search 200",
-    ]
     assert len(names["errors"]) == len(names["failures"]) == 200

@@ -20,7 +20,6 @@ from loki_py.lake import publishing
 from loki_py.lake import table as tables
 from loki_py.lake.iceberg import COMPLETE_PROPERTY
 from loki_py.lake.snapshots import committed, current_state, key_of
-from loki_py.lake.sql import connect, live_table
 from loki_py.lake.table import SnapshotPart
 
 ARCHIVES = sorted(Path(__file__).parents[1].glob("stored/*.tar.gz"))
@@ -187,7 +186,7 @@ async def test_missing_pack_is_left_out_of_the_table_until_it_is_restored(world)
     assert len(lines_of(world.table())) == 30
 
 
-async def test_metadata_columns_get_distinct_names_that_match_in_iceberg_and_sql(world):
+async def test_metadata_columns_get_distinct_names(world):
     many = {f"name{n:03}": str(n) for n in range(105)}
     for day, metadata in enumerate([{"user": "a"}, {"User": "b", "line": "c"}, many]):
         at_ns = NOON - day * DAY
@@ -198,16 +197,11 @@ async def test_metadata_columns_get_distinct_names_that_match_in_iceberg_and_sql
         {"line": "1", "user": None, "User_": "b", "line_": "c", "name000": None},
         {"line": "2", "user": None, "User_": None, "line_": None, "name000": "0"},
     ]
-    table = live_table(world.space, "t")
 
-    with connect(world.store, table, "s3://bucket/") as database:
-        by_sql = database.sql("FROM logs").to_arrow_table()
+    ordered = world.table().scan().to_arrow().sort_by("line")
 
-    for found in (world.table().scan().to_arrow(), by_sql):
-        ordered = found.sort_by("line")
-        assert ordered.select(list(wanted[0])).to_pylist() == wanted
-        assert dict(ordered["metadata"][2].as_py())["name104"] == "104"
-    assert by_sql.column_names == world.table().schema().as_arrow().names
+    assert ordered.select(list(wanted[0])).to_pylist() == wanted
+    assert dict(ordered["metadata"][2].as_py())["name104"] == "104"
 
 
 async def test_reserved_names_get_other_columns_with_their_own_values(world):
@@ -228,12 +222,9 @@ async def test_reserved_names_get_other_columns_with_their_own_values(world):
     flush(world.store, [({"app": "a"}, NOON, "", {n: n for n in columns})], now_ns=NOON)
     await world.run()
 
-    with connect(world.store, live_table(world.space, "t"), "s3://bucket/") as database:
-        by_sql = database.sql("FROM logs").to_arrow_table()
+    [row] = world.table().scan().to_arrow().to_pylist()
 
-    for found in (world.table().scan().to_arrow(), by_sql):
-        [row] = found.to_pylist()
-        assert {row[column]: column for column in columns.values()} == columns
+    assert {row[column]: column for column in columns.values()} == columns
 
 
 @pytest.mark.parametrize(
@@ -268,27 +259,6 @@ async def test_idle_table_of_an_earlier_release_is_corrected_once(
             == column
         )
         assert new.scan().to_arrow()[column].to_pylist() == [name]
-
-
-async def test_sql_finds_all_values_of_a_name_wherever_packs_store_it(
-    world, monkeypatch
-):
-    """`user` is a column in two packs and in the map of one; `rare` gets no column."""
-    monkeypatch.setattr(tables, "METADATA_COLUMNS_MAX", 3)
-    stored = [
-        ({"user": "a", "rare": "r"}, {}),
-        ({"user": "b"}, {}),
-        ({}, {"user": "c"}),
-    ]
-    for n, (columns, rest) in enumerate(stored):
-        row = {"app": "a"}, NOON + n, "", columns, rest
-        flush(world.store, [row], now_ns=NOON)
-
-    with connect(world.store, live_table(world.space, "t"), "s3://bucket/") as database:
-        query = """SELECT "user", metadata['rare'] FROM logs ORDER BY nanos"""
-        found = database.sql(query).fetchall()
-
-    assert found == [("a", "r"), ("b", None), ("c", None)]
 
 
 def day_of(*names):

@@ -36,7 +36,7 @@ from loki_py.lake.table import RESERVED_COLUMNS
 
 pytestmark = [pytest.mark.nightly, pytest.mark.timeout(900)]
 
-PAGE = (Path(__file__).parents[2] / "docs/query/sql.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs/query/lake.md").read_text()
 RUN_S_MAX = 600
 
 COLUMNS = {name: f"{name}_" for name in RESERVED_COLUMNS} | {

@@ -86,7 +86,7 @@ _FILTERING = {
     *(
         f"/loki/api/v1/{name}"
         for name in (
-            "query", "query_range", "tail", "patterns",
+            "query", "query_range", "export", "tail", "patterns",
             "label", "labels", "label/{name}/values", "series",
             "index/stats", "index/shards", "index/volume", "index/volume_range",
             "detected_labels", "detected_fields", "detected_field/{name}/values",

@@ -1,9 +1,9 @@
-"""JSON responses, sent either in one piece or streamed in batches."""
+"""Responses that are sent in one piece, or streamed."""
 
 import asyncio
 import gzip
 import zlib
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from typing import Any
 
 from starlette.responses import Response
@@ -56,6 +56,29 @@ class EncodedResponse(Response):
         self.source_bytes = source_bytes
         if batches is not None:
             del self.headers["content-length"]
+
+
+class StreamedResponse(Response):
+    """A response whose body is still being computed, so it may fail after its status.
+
+    Attributes:
+        failure_of: returns the last bytes before the connection is closed.
+        is_compressed: whether gzip would gain nothing.
+    """
+
+    def __init__(
+        self,
+        pieces: AsyncIterator[bytes],
+        failure_of: Callable[[Exception], bytes],
+        *,
+        media_type: str,
+        headers: Mapping[str, str],
+        is_compressed: bool,
+    ) -> None:
+        super().__init__(headers=headers, media_type=media_type)
+        del self.headers["content-length"]
+        self.pieces, self.failure_of = pieces, failure_of
+        self.is_compressed = is_compressed
 
 
 def json_response(value: Any, status_code: int = 200) -> EncodedResponse:
@@ -117,6 +140,8 @@ async def compress(response: Response) -> None:
     """Gzip the response unless it is small."""
     if isinstance(response, EncodedResponse) and response.batches is not None:
         response.batches = _compressed_batches(response.batches)
+    elif isinstance(response, StreamedResponse) and not response.is_compressed:
+        _compress_pieces(response)
     elif len(getattr(response, "body", b"")) < COMPRESS_BYTES_MIN:
         return
     else:
@@ -137,3 +162,19 @@ def _compressed_batches(batches: Iterator[bytes]) -> Iterator[bytes]:
         if compressed:
             yield compressed
     yield compressor.flush()
+
+
+def _compress_pieces(response: StreamedResponse) -> None:
+    compressor = zlib.compressobj(_GZIP_LEVEL, wbits=_GZIP_WBITS)
+    pieces, failure_of = response.pieces, response.failure_of
+
+    def compressed(piece: bytes) -> bytes:
+        return compressor.compress(piece) + compressor.flush(zlib.Z_SYNC_FLUSH)
+
+    async def compressed_pieces() -> AsyncIterator[bytes]:
+        async for piece in pieces:
+            yield await asyncio.to_thread(compressed, piece)
+        yield compressor.flush()
+
+    response.pieces = compressed_pieces()
+    response.failure_of = lambda error: compressed(failure_of(error))

@@ -1,7 +1,7 @@
 """Send a response in slices while its client is there, and count the bytes."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator, MutableMapping
+from collections.abc import AsyncIterator, Awaitable, Callable, MutableMapping
 from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass
 from typing import Any, TypeAlias, TypeVar
@@ -10,7 +10,7 @@ from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
 from loki_py.api.context import TokenWatch
-from loki_py.api.http.responses import EncodedResponse
+from loki_py.api.http.responses import EncodedResponse, StreamedResponse
 from loki_py.errors import ClientGone
 
 T = TypeVar("T")
@@ -18,6 +18,9 @@ Stoppable: TypeAlias = Callable[[], AbstractAsyncContextManager[None]]
 
 SLICE_BYTES_MAX = 256 << 10
 """The maximum size of one write; the write timeout applies to each such slice."""
+
+FAILURE_S_MAX = 1.0
+"""How long a stream that has failed waits for its client to read the reason."""
 
 ABORTED_STATUS = 500
 """The status recorded in metrics if a server error aborts a response midway."""
@@ -63,43 +66,55 @@ def in_slices(
         token_watch: aborts the response with AccessDenied if the caller loses access.
         stoppable: aborts it if its query is stopped.
     """
-    batches = response.batches if isinstance(response, EncodedResponse) else None
-    if batches is None and len(getattr(response, "body", b"")) <= SLICE_BYTES_MAX:
+    is_short = len(getattr(response, "body", b"")) <= SLICE_BYTES_MAX
+    has_batches = isinstance(response, EncodedResponse) and response.batches is not None
+    if is_short and not (has_batches or isinstance(response, StreamedResponse)):
         return response
-    return _SlicedResponse(response, batches, token_watch, stoppable)
+    return _SlicedResponse(response, token_watch, stoppable)
+
+
+async def _pieces_of(response: Response) -> AsyncIterator[bytes | memoryview]:
+    """Yield a body, then its batches; each is produced on a thread of the tenant."""
+    yield response.body
+    if isinstance(response, EncodedResponse) and (batches := response.batches):
+        while (batch := await asyncio.to_thread(next, batches, None)) is not None:
+            yield batch
 
 
 class _SlicedResponse(Response):
-    """Sends a body, then batches; each is produced on a thread of the tenant."""
-
     def __init__(
-        self,
-        whole: Response,
-        batches: Iterator[bytes] | None,
-        token_watch: TokenWatch,
-        stoppable: Stoppable,
+        self, whole: Response, token_watch: TokenWatch, stoppable: Stoppable
     ) -> None:
-        super().__init__(whole.body, whole.status_code)
+        super().__init__(status_code=whole.status_code)
         self.raw_headers = whole.raw_headers
-        self._batches = batches
+        self._whole, self._is_between_pieces = whole, False
         self._token_watch, self._stoppable = token_watch, stoppable
 
     async def __call__(self, _scope: Scope, receive: Receive, send: Send) -> None:
-        with suppress(ClientGone):
+        try:
             async with self._stoppable():
                 await until_disconnect(receive, self._send_all(send))
+        except ClientGone:
+            pass
+        except Exception as error:
+            if isinstance(self._whole, StreamedResponse) and self._is_between_pieces:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(FAILURE_S_MAX):
+                        await _send_slice(send, self._whole.failure_of(error))
+            raise
 
     async def _send_all(self, send: Send) -> None:
         head = {"status": self.status_code, "headers": self.raw_headers}
         await send({"type": "http.response.start", **head})
-        batch: bytes | memoryview | None = self.body
-        while batch is not None:
-            view = memoryview(batch)
+        whole = self._whole
+        pieces = whole.pieces if isinstance(whole, StreamedResponse) else None
+        async for piece in pieces or _pieces_of(whole):
+            self._is_between_pieces, view = False, memoryview(piece)
             for first in range(0, len(view), SLICE_BYTES_MAX):
                 self._token_watch.check()
                 await _send_slice(send, view[first : first + SLICE_BYTES_MAX])
-            batches = self._batches
-            batch = await asyncio.to_thread(next, batches, None) if batches else None
+            self._is_between_pieces = True
+        self._is_between_pieces = False
         await _send_slice(send, b"")  # waits for the last slice
         await send({"type": "http.response.body", "body": b"", "more_body": False})
 

@@ -42,12 +42,17 @@ from loki_py.config.schema import ServerConfig
 from loki_py.config.units import print_time
 from loki_py.distributor.service import Distributor
 from loki_py.errors import ClientGone, NotReady, RequestRejected, ValidationFailed
-from loki_py.logql import ast
-from loki_py.logql.exec.export_leaf import schema_of
-from loki_py.logql.parser import parse
 from loki_py.model.batch import EntryBatch
-from loki_py.querier.export import export
-from loki_py.querier.requests import RangeRequest
+from loki_py.model.export_columns import (
+    LABEL_SUFFIX,
+    LINE,
+    TIMESTAMP,
+    VALUE,
+    Column,
+    own_columns,
+    schema_of,
+)
+from loki_py.querier.export import COLUMNS_MAX, Export, ExportRequest
 from loki_py.querier.service import Querier
 from loki_py.wire.flight_data import BatchReader, command_of, encode_data, ticket_of
 from loki_py.wire.label_text import check_count
@@ -59,7 +64,6 @@ BATCHES_WAITING_MAX = 2
 """The maximum number of batches that an export has produced but not yet sent."""
 
 COMMAND_BYTES_MAX = 1 << 20
-POINTS_MAX = 11_000
 GRACE_S = 1.0
 POLL_S = 0.1
 """How often a thread blocked on the queue checks whether the export has ended."""
@@ -81,7 +85,7 @@ _IO_ERROR = ("x-arrow-status", "5")
 """Arrow's C++ client reads an error's `extra_info` only along with this trailer."""
 
 _Ns = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
-_Names = Annotated[list[str], msgspec.Meta(max_length=256)]
+_Names = Annotated[list[str], msgspec.Meta(max_length=COLUMNS_MAX)]
 
 _log = logger_of("flight")
 
@@ -198,14 +202,16 @@ class FlightService:
             read.end = print_time(ticket.end, fraction=True)
             if self.querier is None:
                 raise ValidationFailed("this process runs no querier")
-            is_metric = not isinstance(parse(ticket.query), ast.LogQuery)
             if ticket.end < ticket.start:
                 raise ValidationFailed("end is before start")
-            if is_metric and (ticket.end - ticket.start) // ticket.step > POINTS_MAX:
-                raise ValidationFailed(f"over {POINTS_MAX} steps; choose a longer step")
-            schema = schema_of(ticket.columns, is_metric=is_metric)
-            yield encode_data(schema)
-            for message in self._exported(call, ticket, schema, rpc):
+            export = Export(
+                self.querier.restricted_to(call.caller.policy),
+                call.caller.tenant,
+                ExportRequest(ticket.query, ticket.start, ticket.end, ticket.step),
+            )
+            columns = _columns_of(ticket.columns, is_metric=export.is_metric)
+            yield encode_data(schema_of(columns))
+            for message in self._exported(call, ticket, export, columns, rpc):
                 read.bytes += len(message)
                 yield message
 
@@ -266,11 +272,15 @@ class FlightService:
         await self.pushes[0].push(call.caller.tenant, batch, push_format=FORMAT)
 
     def _exported(
-        self, call: _AdmittedCall, ticket: _Ticket, schema: "pa.Schema", rpc: Any
+        self,
+        call: _AdmittedCall,
+        ticket: _Ticket,
+        export: Export,
+        columns: Sequence[Column],
+        rpc: Any,
     ) -> Iterator[bytes]:
         """Yield the query's batches, then an empty batch that carries any warnings."""
         batches: queue.Queue[pa.RecordBatch | None] = queue.Queue(BATCHES_WAITING_MAX)
-        request = RangeRequest(ticket.query, ticket.start, ticket.end, ticket.step, 1)
         has_ended, headers = threading.Event(), defaultdict(str, _headers_of(rpc))
         address = address_of(rpc.peer())
         record = record_of(
@@ -284,15 +294,11 @@ class FlightService:
                     return batches.put(batch, timeout=POLL_S)
             raise ClientGone("the export has ended")
 
-        async def run() -> Sequence[str]:
-            assert self.querier is not None
-            querier = self.querier.restricted_to(call.caller.policy)
+        async def run() -> None:
             try:
-                with Job(tenant := call.caller.tenant):
+                with Job(call.caller.tenant):
                     async with self.context.queries.running(record):
-                        return await export(
-                            querier, tenant, request, ticket.columns, send
-                        )
+                        await export.run(columns, send)
             finally:
                 has_ended.set()
                 with contextlib.suppress(queue.Full):
@@ -309,8 +315,9 @@ class FlightService:
                 with contextlib.suppress(queue.Empty):
                     if (batch := batches.get(timeout=POLL_S)) is not None:
                         yield encode_data(batch)
-            if warnings := running.result():
-                empty = pa.RecordBatch.from_pylist([], schema)
+            running.result()
+            if warnings := export.warnings:
+                empty = pa.RecordBatch.from_pylist([], schema_of(columns))
                 yield encode_data(empty, msgspec.json.encode({"warnings": warnings}))
         finally:
             running.cancel()
@@ -350,6 +357,15 @@ class FlightService:
                 status=status,
                 duration_ns=context.clock.monotonic_ns() - started_ns,
             )
+
+
+def _columns_of(labels: Sequence[str] | None, *, is_metric: bool) -> list[Column]:
+    """Return `timestamp`, then `line` or `value`, then the labels or their maps."""
+    own, taken = own_columns(is_metric=is_metric), {TIMESTAMP, LINE, VALUE}
+    if labels is None:
+        return own
+    named = (Column(n + LABEL_SUFFIX if n in taken else n, n) for n in labels)
+    return [*own[:2], *named]
 
 
 def _described(call: AuditedCall, caller: Caller, gate: Gate, rpc: Any) -> AuditedCall:

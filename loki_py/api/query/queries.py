@@ -1,5 +1,6 @@
 """Routes for range, instant and legacy queries, and for formatting a query."""
 
+from collections.abc import Mapping
 from dataclasses import replace
 from typing import Annotated
 
@@ -77,7 +78,7 @@ async def range_request(
         limit=limit,
         newest_first=direction == "backward",
         categorized=wants_categories(request),
-        tags=parse_tags(request.headers.get(_TAGS_HEADER, "")),
+        tags=tags_of(request),
         afresh="no-cache" in request.headers.get("cache-control", ""),
         explain=explain,
     )
@@ -133,7 +134,7 @@ async def query_once(
         limit=limit,
         time_ns=parse_time(time, default_ns=request.now_ns()),
         newest_first=direction == "backward",
-        tags=parse_tags(request.headers.get(_TAGS_HEADER, "")),
+        tags=tags_of(request),
         explain=explain,
     )
     request.note_times(params.time_ns, params.time_ns)
@@ -196,3 +197,7 @@ def wants_categories(request: LokiRequest) -> bool:
     """Return whether the request has the encoding flag `categorize-labels`."""
     flags = request.headers.get(_FLAGS_HEADER, "")
     return CATEGORIZE_LABELS in (flag.strip() for flag in flags.split(","))
+
+
+def tags_of(request: LokiRequest) -> Mapping[str, str]:
+    return parse_tags(request.headers.get(_TAGS_HEADER, ""))

@@ -1,5 +1,5 @@
 """The routers that only read logs, so that workers can serve them; busiest first."""
 
-from loki_py.api.query import index, insights, labels, queries, tail
+from loki_py.api.query import export, index, insights, labels, queries, tail
 
-READS = queries.router, labels.router, index.router, insights.router, tail.router
+READS = [each.router for each in (queries, labels, index, insights, tail, export)]

@@ -1,12 +1,10 @@
-"""Verify a whole store, rebuild its index, or run SQL on it, from the command line."""
+"""Verify a whole store, or rebuild its index, from the command line."""
 
 import asyncio
 import contextlib
-import os
 from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import cache, partial
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
 
 from prometheus_client import CollectorRegistry
 
@@ -21,7 +19,6 @@ from loki_py.compaction.verify import (
     Finding,
     RebuiltDay,
     findings_of,
-    losses_in,
     rebuild_index,
 )
 from loki_py.compaction.workspace import Workspace
@@ -29,18 +26,15 @@ from loki_py.config.schema import Config
 from loki_py.datadir.lock import DataLock
 from loki_py.datadir.volumes import Volumes
 from loki_py.deletion.removals import Removals
-from loki_py.deletion.requests import RequestState
 from loki_py.deletion.retention import retention_of
-from loki_py.deletion.store import DeleteStore
 from loki_py.errors import (
     ConfigInvalid,
-    EntriesMissing,
     NotReady,
     ObjectNotFound,
     Unavailable,
 )
 from loki_py.ingester.blocks.store import HotFlush
-from loki_py.ingester.blocks.unflushed import hot_flushes, unflushed_tenants
+from loki_py.ingester.blocks.unflushed import hot_flushes
 from loki_py.ingester.flush.checks import FlushChecks
 from loki_py.model.tombstones import FOR_EVER, Tombstones
 from loki_py.ring.kv.etcd import EtcdKv
@@ -48,11 +42,6 @@ from loki_py.ring.settings import RingSettings
 from loki_py.ring.watcher import RingWatcher
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.inventory import has_objects, problem_of, tenants_in
-
-if TYPE_CHECKING:
-    from duckdb import DuckDBPyConnection
-
-    from loki_py.lake.table import LakeTable
 
 
 def verify_all(
@@ -72,12 +61,12 @@ def verify_all(
 
     Raises: ConfigInvalid if the store or a tenant does not exist; Unavailable.
     """
-    with _store_to_read(config) as wired:
+    with store_to_read(config) as wired:
         store = wired.store
         flushes = hot_flushes(Path(config.block_directory)) if has_disk else {}
         ledger = ledger_of(config, wired, SystemClock())
         recorded = {*flushes, *ledger.pages_by_tenant()}
-        chosen = _chosen(store, tenants, recorded)
+        chosen = chosen_tenants(store, tenants, recorded)
         # With a forgotten prefix, its first folder looks like an empty tenant.
         if config.common.storage.remote and not any(
             each in recorded or has_objects(store, each) for each in chosen
@@ -141,62 +130,6 @@ def _lost_flushes(
     }
 
 
-class SqlDatabase(NamedTuple):
-    """A tenant's table in DuckDB.
-
-    Attributes:
-        pending_deletes: the delete requests whose lines may still be in the table.
-        has_unflushed: whether an ingester has further lines; None if that is unknown.
-    """
-
-    connection: "DuckDBPyConnection"
-    table: "LakeTable"
-    pending_deletes: int
-    has_unflushed: bool | None
-
-
-@contextlib.contextmanager
-def sql_database(config: Config, tenant: str) -> Iterator[SqlDatabase]:
-    """Open a tenant's table; `tenant` may be empty if the store has only one.
-
-    Raises: ConfigInvalid if the store or the tenant does not exist; Unavailable.
-    """
-    from loki_py.lake.sql import connect, live_table  # noqa: PLC0415  # optional
-
-    with _store_to_read(config) as wired:
-        unflushed = _unflushed_tenants(config)
-        tenants = _chosen(wired.store, [tenant] if tenant else [], unflushed or ())
-        if len(tenants) > 1:
-            raise ConfigInvalid(f"name one of the {len(tenants)} tenants with --org-id")
-        space = Workspace(wired.store, "sql", Path(), SystemClock())
-        tenant = tenants[0] if tenants else config.no_auth_tenant
-        ledger = ledger_of(config, wired, space.clock)
-        states = [each.state for each in DeleteStore(wired.store, ledger).list(tenant)]
-        from_ns = cache(partial(_retained_from_ns, config, tenant))
-        for loss in losses_in(ledger, tenant, retained_from_ns=from_ns):
-            raise EntriesMissing(str(loss))
-        table = live_table(space, tenant)
-        with connect(wired.store, table, wired.location()) as database:
-            pending = states.count(RequestState.RECEIVED)
-            has_unflushed = None if unflushed is None else tenant in unflushed
-            yield SqlDatabase(database, table, pending, has_unflushed)
-
-
-def _unflushed_tenants(config: Config) -> set[str] | None:
-    """Return None unless the data directory is that of the store's only ingester."""
-    wal, blocks = Path(config.wal_directory), Path(config.block_directory)
-    if (
-        config.common.storage.remote
-        or config.is_clustered
-        or not os.access(wal, os.R_OK)
-    ):
-        return None
-    try:
-        return unflushed_tenants(wal, blocks)
-    except OSError:
-        return None
-
-
 def rebuild_all(
     config: Config, tenants: Collection[str]
 ) -> Iterator[tuple[str, RebuiltDay]]:
@@ -217,12 +150,12 @@ def rebuild_all(
     ):
         space = Workspace(wired.store, "rebuild", folder, clock)
         ledger = ledger_of(config, wired, clock)
-        for tenant in _chosen(wired.store, tenants, ledger.pages_by_tenant()):
+        for tenant in chosen_tenants(wired.store, tenants, ledger.pages_by_tenant()):
             for found in rebuild_index(space, tenant, ledger):
                 yield tenant, found
 
 
-def _store_to_read(config: Config) -> contextlib.AbstractContextManager[WiredStore]:
+def store_to_read(config: Config) -> contextlib.AbstractContextManager[WiredStore]:
     check_complete(Path(config.common.path_prefix))
     is_local = not config.common.storage.remote
     if is_local and not Path(config.chunks_directory).is_dir():
@@ -247,7 +180,7 @@ def _store_of(config: Config, *, opened: bool) -> Iterator[WiredStore]:
             close()
 
 
-def _chosen(
+def chosen_tenants(
     store: ObjectStore, tenants: Collection[str], local: Collection[str] = ()
 ) -> list[str]:
     """Return the named tenants, or all if none is named.

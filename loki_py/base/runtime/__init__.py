@@ -2,5 +2,5 @@
 
 Reading order: `clock`, `logs`, `metrics`, `loop_lag`, `caches`, `lru`, `generations`,
 `tasks`, `shared_calls`, `supervisor`, `reloading`, `mirror`, `lifecycle`,
-`checkpoints`, `pace`, `tracebacks`, `threads`, `scheduler`, `lanes`.
+`checkpoints`, `pace`, `tracebacks`, `threads`, `handover`, `scheduler`, `lanes`.
 """

@@ -31,6 +31,7 @@ class Result:
         view: the state of the web UI that shows the same.
         facts: further keys, of a small size.
         sort_key: the key by which the items that fit are sorted, if any.
+        items_count: how many there are, if `items` has only the first.
     """
 
     name: str
@@ -39,6 +40,7 @@ class Result:
     warnings: Sequence[str]
     facts: Mapping[str, Any] = field(default_factory=dict)
     sort_key: str = ""
+    items_count: int = 0
 
     def encode(self, selection: Selection, link: str) -> str:
         """Return as many items as fit; `omitted` counts the others."""
@@ -48,7 +50,7 @@ class Result:
             "end": print_time(selection.end_ns),
             **self.facts,
             self.name: fitting,
-            "omitted": len(self.items),
+            "omitted": self.items_count or len(self.items),
             "link": link if len(link) <= LINK_CHARS_MAX else link.partition("?")[0],
         }
         if self.warnings:

@@ -1,6 +1,6 @@
 """Exports: all entries that survive the pipeline, as Arrow batches in any order."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 import numpy as np
@@ -9,14 +9,26 @@ import pyarrow as pa
 
 from loki_py.logql import ast
 from loki_py.logql.exec.frame import ERROR, ERROR_DETAILS, Frame
-from loki_py.logql.exec.portions import in_portions
+from loki_py.logql.exec.portions import in_portions, parsed_rows_of
 from loki_py.logql.exec.series import stream_labels
 from loki_py.logql.exec.stream_table import StreamTables
+from loki_py.logql.prefilter import prefilter_of
+from loki_py.logql.shapes.query import CompiledShapes, LeafShapes
 from loki_py.logql.stages.pipeline import Pipeline, hints_of
 from loki_py.logql.stages.stage import Wants
 from loki_py.model.batch import EntryBatch
+from loki_py.model.export_columns import (
+    LABELS,
+    LINE,
+    METADATA,
+    TEXT_TYPE,
+    TIME_TYPE,
+    TIMESTAMP,
+    VALUE,
+    Column,
+    schema_of,
+)
 from loki_py.model.label_maps import (
-    MAP_TYPE,
     Pairs,
     map_of_labels,
     map_of_pairs,
@@ -24,34 +36,21 @@ from loki_py.model.label_maps import (
 )
 from loki_py.model.results import Matrix
 from loki_py.scan.evaluators import Shortcuts
+from loki_py.scan.spec import Scan
 
-BATCH_ROWS_MAX = 16_384
-
-_TIME = pa.timestamp("ns", "UTC")
-_TEXT = pa.large_string()
+BATCH_ROWS_MAX = 65_536
+BATCH_CELLS_MAX = 1 << 19
 
 
-def schema_of(columns: Sequence[str] | None, *, is_metric: bool) -> "pa.Schema":
-    """Return the schema of an export.
-
-    Args:
-        columns: the labels that get a column each; None puts all labels into maps.
-    """
-    value = ("value", pa.float64()) if is_metric else ("line", _TEXT)
-    if columns is None:
-        maps = ["labels"] if is_metric else ["labels", "metadata"]
-        labels = [(name, MAP_TYPE) for name in maps]
-    else:
-        taken = {"timestamp", "line", "value"}
-        labels = [(f"{n}_label" if n in taken else n, _TEXT) for n in columns]
-    return pa.schema([("timestamp", _TIME), value, *labels])
+def batch_rows_of(columns: Sequence[Column]) -> int:
+    """Return the maximum number of rows of a batch with these columns."""
+    return min(BATCH_CELLS_MAX // len(columns), BATCH_ROWS_MAX)
 
 
 class ExportEvaluator:
     """Streams the entries of a log query as they are found, without buffering.
 
     Args:
-        labels: see `schema_of`.
         send: called with each batch, on one thread; may block.
     """
 
@@ -60,27 +59,48 @@ class ExportEvaluator:
     def __init__(
         self,
         query: ast.LogQuery,
-        labels: Sequence[str] | None,
+        columns: Sequence[Column],
         send: "Callable[[pa.RecordBatch], None]",
     ) -> None:
-        self._labels, self._send = labels, send
-        self._schema = schema_of(labels, is_metric=False)
+        self._query, self._columns, self._send = query, columns, send
+        self._schema = schema_of(columns)
         self._tables = StreamTables()
+        self._own = {name for name, label in columns if label is None}
+        labels = frozenset(label for _, label in columns if label is not None)
         wants = Wants(
-            labels=None if labels is None else frozenset(labels),
-            line=True,
+            labels=labels if self._own.isdisjoint({LABELS, METADATA}) else None,
+            line=LINE in self._own,
             hints=hints_of(query.stages, grouping=None),
         )
         self._pipeline = Pipeline(query.stages, wants)
-        self.columns = replace(self._pipeline.columns, in_place=False)
         self.by_line = self._pipeline.by_line
         self.shortcuts: Shortcuts[list[pa.RecordBatch]] = Shortcuts()
+
+    def scan_of(self, *, start_ns: int, end_ns: int) -> Scan:
+        """Return what the export reads; shapes replace the lines that it omits."""
+        pipeline, stages = self._pipeline, self._query.stages
+        shapes = LeafShapes(
+            CompiledShapes(stages, pipeline.hints, pipeline),
+            takes_seconds=TIMESTAMP not in self._own,
+            is_ordered=False,
+        )
+        return Scan(
+            self._query.matchers,
+            start_ns,
+            end_ns,
+            replace(pipeline.columns, in_place=LINE not in self._own),
+            prefilter=prefilter_of(stages),
+            shapes=shapes if stages else None,
+        )
 
     def map(self, batch: EntryBatch) -> "list[pa.RecordBatch]":
         """Return the rows that survive; thread-safe."""
         table = self._tables.of(batch.streams)
+        rows_max = batch_rows_of(self._columns)
+        if self._pipeline.extracts_all:
+            rows_max = min(rows_max, parsed_rows_of(batch))
         frames = in_portions(
-            batch, lambda part: self._pipeline.run(part, table), rows_max=BATCH_ROWS_MAX
+            batch, lambda part: self._pipeline.run(part, table), rows_max=rows_max
         )
         return [self._batch_of(frame) for _, frame in frames if len(frame)]
 
@@ -92,29 +112,41 @@ class ExportEvaluator:
         return sum(batch.nbytes for batch in partial)
 
     def _batch_of(self, frame: Frame) -> "pa.RecordBatch":
-        if self._labels is None:
-            labels = [map_of_labels(*stream_labels(frame)), _other_labels_of(frame)]
-        else:
-            labels = [
-                pa.nulls(len(frame), _TEXT) if values is None else _texts_of(values)
-                for values in map(frame.value, self._labels)
-            ]
-        times = pa.array(frame.timestamp_ns, _TIME)
-        return pa.record_batch([times, _texts_of(frame.lines), *labels], self._schema)
+        arrays = [
+            _OF_ENTRIES[name](frame) if label is None else _label_of(frame, label)
+            for name, label in self._columns
+        ]
+        return pa.record_batch(arrays, self._schema)
 
 
-def samples_of(matrix: Matrix, columns: Sequence[str] | None) -> "pa.RecordBatch":
-    """Return the result of a metric query as one Arrow batch, ordered by series."""
+def samples_of(matrix: Matrix, columns: Sequence[Column]) -> "Iterator[pa.RecordBatch]":
+    """Yield the result of a metric query, ordered by series."""
     series = np.arange(len(matrix.labels)).repeat(np.diff(matrix.offsets))
-    if columns is None:
-        labels = [map_of_labels(matrix.labels, series)]
-    else:
-        each = list(map(dict, matrix.labels))
-        values = (pa.array([one.get(name) for one in each], _TEXT) for name in columns)
-        labels = [column.take(pa.array(series)) for column in values]
-    times = pa.array(matrix.timestamp_ns[matrix.step], _TIME)
-    schema = schema_of(columns, is_metric=True)
-    return pa.record_batch([times, pa.array(matrix.value), *labels], schema)
+    own = {
+        TIMESTAMP: pa.array(matrix.timestamp_ns[matrix.step], TIME_TYPE),
+        VALUE: pa.array(matrix.value),
+    }
+    label_sets = [*map(dict, matrix.labels)]
+    by_series = {
+        name: pa.array([labels.get(label) for labels in label_sets], TEXT_TYPE)
+        for name, label in columns
+        if label is not None
+    }
+    if Column(LABELS) in columns:
+        by_series[LABELS] = map_of_labels(matrix.labels, np.arange(len(label_sets)))
+    rows_max = batch_rows_of(columns)
+    for start in range(0, len(series), rows_max):
+        rows = slice(start, start + rows_max)
+        arrays = [
+            by_series[name].take(series[rows]) if name in by_series else own[name][rows]
+            for name, _ in columns
+        ]
+        yield pa.record_batch(arrays, schema_of(columns))
+
+
+def _label_of(frame: Frame, name: str) -> "pa.LargeStringArray":
+    values = frame.error_details if name == ERROR_DETAILS else frame.value(name)
+    return pa.nulls(len(frame), TEXT_TYPE) if values is None else _texts_of(values)
 
 
 def _other_labels_of(frame: Frame) -> "pa.MapArray":
@@ -125,10 +157,18 @@ def _other_labels_of(frame: Frame) -> "pa.MapArray":
         texts = {n: _texts_of(each) for n, each in columns.items() if each is not None}
         parts += pairs_of_columns(texts)
     for cells in (*frame.sparse_metadata, *frame.sparse):
-        names = pa.array(cells.names, _TEXT).take(pa.array(cells.name))
+        names = pa.array(cells.names, TEXT_TYPE).take(pa.array(cells.name))
         parts.append(Pairs(cells.row.astype(np.int64), names, _texts_of(cells.values)))
     return map_of_pairs(parts, len(frame))
 
 
 def _texts_of(values: pl.Series) -> "pa.LargeStringArray":
     return values.cast(pl.String).to_arrow(compat_level=pl.CompatLevel.oldest())
+
+
+_OF_ENTRIES: "Mapping[str, Callable[[Frame], pa.Array]]" = {
+    TIMESTAMP: lambda frame: pa.array(frame.timestamp_ns, TIME_TYPE),
+    LINE: lambda frame: _texts_of(frame.lines),
+    LABELS: lambda frame: map_of_labels(*stream_labels(frame)),
+    METADATA: _other_labels_of,
+}
