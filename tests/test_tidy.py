@@ -300,8 +300,9 @@ def test_only_the_storage_package_deletes_objects():
 def test_tasks_that_nobody_awaits_are_supervised():
     """Other modules use `supervise` or `Tasks`, so that no failure goes unnoticed."""
     await_their_tasks = {
-        "api.http.sending", "api.query.tail", "api.server.http_server",
-        "app.children.worker_server", "app.serve", "base.runtime.shared_calls",
+        "api.http.sending", "api.query.export", "api.query.tail",
+        "api.server.http_server", "app.children.worker_server", "app.serve",
+        "app.store_exports", "base.runtime.handover", "base.runtime.shared_calls",
         "base.runtime.tasks", "cluster.replicas.collection", "cluster.replicas.outbox",
         "compaction.service", "importing.feeder.service",
         "querier.tail.hub", "querier.tail.replicated_feed",

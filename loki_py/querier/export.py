@@ -16,7 +16,7 @@ from loki_py.logql import ast
 from loki_py.logql.exec.export_leaf import ExportEvaluator, samples_of
 from loki_py.logql.exec.range_plan import all_ranges_of
 from loki_py.logql.parser import parse_export
-from loki_py.logql.plan import LogPlan
+from loki_py.logql.plan import LogPlan, plan_of
 from loki_py.logql.query_spec import QuerySpec
 from loki_py.model.batch import EntryBatch
 from loki_py.model.export_columns import Column
@@ -197,7 +197,13 @@ class Export:
         context: QueryContext,
     ) -> tuple[QuerySpec | None, Sequence[LeafOutcome]]:
         """Send the first entries with all their ties; return the next page, if any."""
-        plan = page.plan(query)
+        plan = plan_of(
+            query,
+            start_ns=page.start_ns,
+            end_ns=page.end_ns,
+            limit=page.limit,
+            forward=page.forward,
+        )
         assert isinstance(plan, LogPlan)
         # With `rows_wanted`, readers could stop within a timestamp.
         scan, found = replace(plan.leaf.scan, rows_wanted=0), plan.leaf.evaluator

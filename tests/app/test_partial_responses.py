@@ -25,7 +25,7 @@ READS = {
     **{
         f"{API}/{name}": {"query": LINES}
         for name in (
-            *NAMES, "labels", "query_range", "patterns",
+            *NAMES, "labels", "query_range", "export", "patterns",
             "index/stats", "index/volume", "index/volume_range",
             "detected_labels", "detected_fields", "detected_field/{name}/values",
             "insights/fields", "insights/patterns", "insights/changes",
@@ -95,7 +95,9 @@ def outcome_of(response: httpx.Response):
     if response.status_code == 500:
         return "offered" if OFFER in response.text else "refused"
     assert response.status_code == 200, response.text
-    return "partial" if WARNING in response.json().get("warnings", ()) else "unmarked"
+    warnings = response.headers.get("x-export-warnings")
+    warnings = json.loads(warnings) if warnings else response.json().get("warnings", ())
+    return "partial" if WARNING in warnings else "unmarked"
 
 
 @pytest.mark.usefixtures("absent")

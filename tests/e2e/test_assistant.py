@@ -115,7 +115,7 @@ async def test_tools_are_read_only_exact_and_bounded(server):
         ]
         longest = await call(assistant, "search", end="2h", limit=1)
 
-    assert [tool.annotations.read_only_hint for tool in tools] == [True] * 6
+    assert [tool.annotations.read_only_hint for tool in tools] == [True] * 7
     assert sum(step["lines"] for step in steps["steps"]) == steps["lines"] == 6
     assert values["values"][1] == {"value": "502", "lines": 6}
     assert patterns["patterns"][0]["pattern"] == "INFO paid"
@@ -138,3 +138,21 @@ async def test_errors_say_what_is_wrong_and_the_token_limits_the_tenant(server):
             result = await assistant.call_tool("search", arguments)
             assert result.is_error
             assert text in result.content[0].text
+
+
+async def test_sql_joins_within_bounds_and_reads_no_file(server, tmp_path):
+    (file := tmp_path / "own.txt").write_text("private")
+    join = """SELECT status, count(*) AS n FROM logql('{app="web"} | logfmt')
+        WHERE trace IN (SELECT trace_id FROM logs WHERE line LIKE 'ERROR%')
+        GROUP BY ALL"""
+    async with assistant_of(server) as assistant:
+        joined = await call(assistant, "sql", statement=join)
+        large = await call(assistant, "sql", statement="FROM logs", end="2h")
+        refused = await assistant.call_tool(
+            "sql", {"statement": f"FROM read_text('{file}')"}
+        )
+
+    assert joined["rows"] == [{"status": 502, "n": 6}]
+    assert len(large["rows"]) + large["omitted"] == 300
+    assert refused.is_error
+    assert "private" not in str(refused.content)

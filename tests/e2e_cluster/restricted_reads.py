@@ -171,6 +171,8 @@ class Scenario:
         counted = f"sum by (team) (count_over_time({selector} [20m]))"
         yield f"{API}/query", {"query": counted, "time": self.end_s}
         yield "/api/prom/query", logs
+        exported = {"format": "text", "columns": "timestamp,team,line"}
+        yield f"{API}/export", exported | {"query": rng.choice((selector, "{}"))}
         for prefix in (API, "/api/prom"):
             yield f"{prefix}/label", logs
             yield f"{prefix}/label/{{name}}/values", {}
@@ -223,6 +225,9 @@ class Scenario:
             assert any(self.is_visible(t, self.streams[named]) for t in tenants)
             return
         assert got.status_code == 200, (what, got.text)
+        if what[1].endswith("/export"):
+            assert sorted(got.text.splitlines()) == sorted(wanted.text.splitlines())
+            return
         data = got.json().get("data")
         if isinstance(data, dict) and "stats" in data:
             check_reveals_no_reading(data["stats"])

@@ -167,14 +167,22 @@ def _compressed_batches(batches: Iterator[bytes]) -> Iterator[bytes]:
 def _compress_pieces(response: StreamedResponse) -> None:
     compressor = zlib.compressobj(_GZIP_LEVEL, wbits=_GZIP_WBITS)
     pieces, failure_of = response.pieces, response.failure_of
+    is_compressing = False
 
     def compressed(piece: bytes) -> bytes:
         return compressor.compress(piece) + compressor.flush(zlib.Z_SYNC_FLUSH)
 
     async def compressed_pieces() -> AsyncIterator[bytes]:
+        nonlocal is_compressing
         async for piece in pieces:
-            yield await asyncio.to_thread(compressed, piece)
+            is_compressing = True
+            data = await asyncio.to_thread(compressed, piece)
+            is_compressing = False
+            yield data
         yield compressor.flush()
 
-    response.pieces = compressed_pieces()
-    response.failure_of = lambda error: compressed(failure_of(error))
+    def compressed_failure(error: Exception) -> bytes:
+        # Nothing can follow a piece that was compressed, but never sent.
+        return b"" if is_compressing else compressed(failure_of(error))
+
+    response.pieces, response.failure_of = compressed_pieces(), compressed_failure

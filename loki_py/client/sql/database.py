@@ -109,8 +109,20 @@ class Database:
 
     def table_of(self, text: str) -> "pa.Table":
         """Like `run`, but return the whole result; without one, no columns."""
-        result = self.run(text)
-        return pa.table({}) if result is None else result.to_arrow_table()
+        if (result := self.run(text)) is None:
+            return pa.table({})
+        # Data frames have durations, but not Arrow's intervals with months.
+        kinds = [*map(str, result.types)]
+        values = (
+            f"epoch_us(#{n}) AS c{n}" if kind == "INTERVAL" else f"#{n} AS c{n}"
+            for n, kind in enumerate(kinds, 1)
+        )
+        found = result.project(", ".join(values)).to_arrow_table()
+        columns = [
+            column.cast(pa.duration("us")) if kind == "INTERVAL" else column
+            for column, kind in zip(found.columns, kinds, strict=True)
+        ]
+        return pa.table(columns, result.columns)
 
     def _run_one(self, tokens: Sequence[Token]) -> Relation | None:
         text = "".join(token.text for token in tokens)

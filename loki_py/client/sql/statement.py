@@ -193,7 +193,7 @@ def _note_names(node: Node, select: Node, scope: _Scope) -> None:
     """Note the columns to which one node of an expression refers."""
     if node.get("class") in {"STAR", "POSITIONAL_REFERENCE"}:
         is_listed = any(node is each for each in select.get("select_list", ()))
-        if not (_is_order_by_all(node) or (is_listed and _is_plain_star(node))):
+        if not (_is_order_by_all(node, select) or (is_listed and _is_plain_star(node))):
             for need in _needs_in(scope):
                 need.is_whole = True
     path = path_of(node)
@@ -252,8 +252,15 @@ def _is_plain_star(node: Node) -> bool:
     return node["class"] == "STAR" and not any(map(node.get, options))
 
 
-def _is_order_by_all(node: Node) -> bool:
-    return bool(node.get("columns") and not node["expr"] and not node["query_location"])
+def _is_order_by_all(node: Node, select: Node) -> bool:
+    """`ORDER BY ALL` is parsed as a star, but means the selected columns."""
+    keys = _sort_keys_of(select)
+    return len(keys) == 1 and keys[0] is node and not node.get("expr")
+
+
+def _sort_keys_of(select: Node) -> list[Node]:
+    orders = (each.get("orders", ()) for each in select["modifiers"])
+    return [order["expression"] for each in orders for order in each]
 
 
 def _has_more_than_where(select: Node) -> bool:
@@ -264,8 +271,7 @@ def _has_more_than_where(select: Node) -> bool:
 
 def _compares_rows(select: Node) -> bool:
     """Return whether the result of a SELECT with `*` depends on all its columns."""
-    modifiers = select["modifiers"]
-    keys = [o["expression"] for each in modifiers for o in each.get("orders", ())]
+    modifiers, keys = select["modifiers"], _sort_keys_of(select)
     return (
         bool(select["group_expressions"])
         or select["aggregate_handling"] != "STANDARD_HANDLING"

@@ -41,6 +41,9 @@ from loki_py.scan.spec import Scan
 BATCH_ROWS_MAX = 65_536
 BATCH_CELLS_MAX = 1 << 19
 
+UNPARSED_RATIO = 4
+"""A batch has this many times the lines whose fields could all be extracted at once."""
+
 
 def batch_rows_of(columns: Sequence[Column]) -> int:
     """Return the maximum number of rows of a batch with these columns."""
@@ -99,6 +102,8 @@ class ExportEvaluator:
         rows_max = batch_rows_of(self._columns)
         if self._pipeline.extracts_all:
             rows_max = min(rows_max, parsed_rows_of(batch))
+        elif not self._own.isdisjoint({LINE, METADATA}) and batch.line is not None:
+            rows_max = min(rows_max, UNPARSED_RATIO * parsed_rows_of(batch))
         frames = in_portions(
             batch, lambda part: self._pipeline.run(part, table), rows_max=rows_max
         )
