@@ -54,6 +54,8 @@ def cases_of(service: str, key: str) -> dict[str, tuple[str, dict, str]]:
         WHERE trace_id IN (SELECT trace_id FROM {failed}) GROUP BY ALL ORDER BY ALL"""
     slowest = f"""SELECT {field}::BIGINT, timestamp::TIMESTAMPTZ, pod FROM {{requests}}
         ORDER BY 1 DESC LIMIT 10"""
+    failed = f"{ERROR} trace_id:* | fields trace_id"
+    selector, shown = f'{{service_name="{service}"}}', f'fields "{key}", _time, pod'
     return {
         "join": (
             join,
@@ -61,14 +63,12 @@ def cases_of(service: str, key: str) -> dict[str, tuple[str, dict, str]]:
                 "lines": (ALL, ["service_name", "trace_id"]),
                 "failed": (f'{ALL} |= "{ERROR}"', ["trace_id"]),
             },
-            f"trace_id:in({ERROR} trace_id:* | fields trace_id) "
-            "| stats by (service_name) count()",
+            f"trace_id:in({failed}) | stats by (service_name) count()",
         ),
         "slowest": (
             slowest,
-            {"requests": (f'{{service_name="{service}"}} | json', [field, "pod"])},
-            f'{{service_name="{service}"}} | sort by ("{key}" desc) limit 10 '
-            f'| fields "{key}", _time, pod',
+            {"requests": (f"{selector} | json", [field, "pod"])},
+            f'{selector} | sort by ("{key}" desc) limit 10 | {shown}',
         ),
     }
 
@@ -94,10 +94,12 @@ def measure(run: mixed.Run, store, state: str, port: int, peer) -> None:
                 run, partial(by_flight, flight, statement, tables, span)
             )
             is_right = found.to_arrow().column(0).to_pylist() == wanted
-            record = {"seconds": seconds, "flight_s": flight_s}
+            record = {"rows": len(found), "seconds": seconds, "flight_s": flight_s}
             if peer:
                 url = f"{peer.url}/select/logsql/query?{urlencode({'query': logsql})}"
-                record["victorialogs_s"], _ = median_s(run, partial(request, url))
+                ask = partial(request, url, headers={"AccountID": "1"})
+                record["victorialogs_s"], rows = median_s(run, ask)
+                record["victorialogs_rows"] = len(rows.splitlines())
             problem = "" if is_right else "differs from Flight"
             run.report(measured=name, state=state, **record, problem=problem)
 

@@ -42,6 +42,8 @@ def hint_for(error: Exception) -> str:
     status = getattr(error, "status", -1)
     if status >= 500 and OFFER in str(error):
         return "With --allow-partial-response, loki-py shows what is there."
+    if status == 400 and "time range exceeds the limit" in str(error):
+        return "--since, or --from and --to, choose a shorter range."
     return HINTS.get(status, "")
 
 

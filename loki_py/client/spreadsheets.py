@@ -2,5 +2,5 @@
 
 FORMULA = r"^[=+\-@\t\r]"
 
-NEGATIVE_NUMBER = r"^-[0-9]+(\.[0-9]+)?(e[+-][0-9]+)?$"
+NEGATIVE_NUMBER = r"^-[0-9]+(\.[0-9]+)?([eE][+-]?[0-9]+)?$"
 """Begins like a formula, but is left as it is."""

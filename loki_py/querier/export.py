@@ -108,12 +108,14 @@ class Export:
         """Return the request with closed ends; None if it has no entries."""
         own = self._request
         start_ns, end_ns = own.start_ns, own.end_ns
+        windows = [each.range for each in all_ranges_of(self._expr)]
         if start_ns == 0 or end_ns == END_NS:
             if (stored := await self._stored_range()) is None:
                 return None
             start_ns = start_ns or stored.start
-            end_ns = stored.stop if end_ns == END_NS else end_ns
-        windows_ns = (each.range.range_ns for each in all_ranges_of(self._expr))
+            offset_ns = max(min((each.offset_ns for each in windows), default=0), 0)
+            end_ns = stored.stop + offset_ns if end_ns == END_NS else end_ns
+        windows_ns = (each.range_ns for each in windows)
         step_ns = own.step_ns or min(filter(None, windows_ns), default=MINUTE_NS)
         if self.is_metric and (end_ns - start_ns) // step_ns > POINTS_MAX:
             raise ValidationFailed(f"over {POINTS_MAX} steps; choose a longer step")

@@ -115,6 +115,10 @@ STATEMENTS = re.split(
     r"\n(?! )",
     f"""\
 SELECT count(*) FROM logs
+SELECT max(status) FROM {WEB} w, (SELECT 'open' AS state) WHERE state = 'open'
+SET default_collation = 'nocase'; SELECT count(*) FROM logs WHERE service_name = 'WEB'
+SET default_order = 'desc'; SELECT line FROM logs ORDER BY timestamp LIMIT 3
+SELECT count(v) FROM (SELECT ms FROM {DB}) UNPIVOT (v FOR k IN (ms))
 SELECT count(*) FROM logs WHERE timestamp >= {MIDDLE} AND timestamp <= {MIDDLE}
 SELECT count(*) FROM logs WHERE {MIDDLE} > timestamp OR service_name = 'web'
 SELECT count(*) FROM logs WHERE NOT (timestamp > {MIDDLE} AND service_name = 'web')
@@ -242,11 +246,46 @@ def test_types_follow_from_all_values_and_from_their_use(odd):
     assert odd(f"SELECT max(line_), max(timestamp_) FROM {ODD}") == [("own", "then")]
 
 
+@pytest.mark.parametrize(
+    ("statement", "expected"),
+    [
+        ("SELECT max(status) FROM {} WHERE status <> '' AND status != 'n/a'", 503),
+        ("SELECT min(status) FROM {} WHERE status NOT IN ('x', '200')", 99),
+        ("SELECT min(status) FROM {} WHERE status >= '100' AND 'é' <> status", 200),
+        ("SELECT min(status) FROM {} WHERE status LIKE '%9' OR length(status) = 3", 99),
+        (
+            """WITH t AS (SELECT if(status >= 500, 'bad', 'ok') AS status FROM {})
+            SELECT max(status) FROM t WHERE status = 'bad' GROUP BY ALL""",
+            "bad",
+        ),
+    ],
+)
+def test_use_as_text_keeps_the_order_of_numbers(client, statement, expected):
+    assert run(client, statement.format(WEB))[0][0][0].as_py() == expected
+
+
+def test_durations_compare_with_any_spelling(odd):
+    for condition in ("took > '1 second'", "took > '00:00:01' AND took <> ''"):
+        assert odd(f"SELECT count(*) FROM {ODD} WHERE {condition}") == [(2,)]
+    assert odd(f"SELECT id FROM {ODD} WHERE n = '-'") == [("007",)]
+    assert odd(f"SELECT id FROM {ODD} WHERE took LIKE '%ms'") == [("12",)]
+
+
+def test_labels_of_logs_can_be_pivoted(client):
+    with Client(client.connections.server.url, tenant="pods") as pods:
+        pods.push_lines({"pod": "a", "env": "prod"}, ["1", "2"])
+        found = pods.sql("FROM logs PIVOT (count(*) FOR env IN ('prod') GROUP BY pod)")
+
+    assert [*found] == [{"pod": "a", "prod": 2}]
+
+
 def test_sorting_numbers_among_words_warns(client):
     with Client(client.connections.server.url, tenant="odd") as odd:
-        [warning] = odd.sql(f"SELECT mix FROM {ODD} ORDER BY mix").warnings
+        [warning] = odd.sql(f"SELECT mix FROM {ODD} ORDER BY 1").warnings
+        [other] = odd.sql(f"SELECT max(n) FROM {ODD} WHERE n LIKE '%0'").warnings
 
-    assert warning.startswith("mix is sorted as text")
+    assert warning.startswith("mix is ordered as text")
+    assert other.startswith("n is ordered as text")
 
 
 def test_options_limit_all_tables_and_samples_count_each_line_once(client):
@@ -256,6 +295,8 @@ def test_options_limit_all_tables_and_samples_count_each_line_once(client):
 
     assert client.sql(statement).to_polars().rows() == [(600, 200)]
     assert client.sql(statement, end=end, since="40s").to_polars()["n"][0] == 2
+    shifted = statement.replace("[10m]", "[10m] offset 1h")
+    assert client.sql(shifted).to_polars().rows() == [(600, 200)]
 
 
 def test_tables_beyond_the_held_bytes_are_copied(client, monkeypatch):

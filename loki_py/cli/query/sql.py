@@ -23,14 +23,13 @@ from loki_py.cli.options import (
     Quiet,
     TimeOptions,
     Timezone,
-    To,
     argument,
     option,
     timestamp_of,
     usage_errors,
     zone_of,
 )
-from loki_py.cli.query.sql_output import Format, Progress, write_result
+from loki_py.cli.query.sql_output import Format, Progress, replacing, write_result
 from loki_py.cli.terminal import read_text, say
 from loki_py.config.units import parse_duration_ns
 
@@ -49,7 +48,9 @@ class RangeOptions:
 
     since: Annotated[str, option("How far back, such as 1h30m. Default: all.")] = ""
     start: From = ""
-    end: To = ""
+    end: Annotated[
+        str, option("End, exclusive. Default: now, if there is a start.", "--to")
+    ] = ""
     timezone: Timezone = "UTC"
     step: Annotated[
         str, option("Time between samples. Default: the query's range.")
@@ -113,7 +114,9 @@ def sql(
         progress.ticking(),
     ):
         if (result := database.run(text)) is not None:
-            write_result(database.connection, result, output, file, progress.end)
+            with replacing(file) as path:
+                write = partial(write_result, database.connection, result, output)
+                database.computed(partial(write, path, progress.end))
 
 
 @contextmanager

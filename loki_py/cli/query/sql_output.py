@@ -1,5 +1,7 @@
 """Print the result of SQL, and the progress towards it."""
 
+import os
+import stat
 import sys
 import threading
 import time
@@ -24,6 +26,9 @@ TABLE_ROWS_MAX = 10_000
 
 TICK_S, LOGGED_TICK_S = 1.0, 5.0
 """The time between progress lines: on a terminal, and elsewhere."""
+
+_JSON_NUMBER = "if(isfinite({0}), to_json({0}), to_json({0}::VARCHAR))"
+"""JSON has no numbers for NaN and infinity."""
 
 
 class Progress:
@@ -79,6 +84,22 @@ class Progress:
             self._has_report = False
 
 
+@contextmanager
+def replacing(file: Path | None) -> Iterator[Path | None]:
+    """Yield where to write a file, so that a failure leaves it as it was."""
+    if file is None or (file.exists() and not file.is_file()):  # such as a pipe
+        yield file
+        return
+    file = file.resolve()
+    unfinished = file.with_name(f"{file.name}.{os.getpid()}.tmp")
+    try:
+        unfinished.touch(stat.S_IMODE(file.stat().st_mode) if file.exists() else 0o666)
+        yield unfinished
+        unfinished.replace(file)
+    finally:
+        unfinished.unlink(missing_ok=True)
+
+
 def write_result(
     connection: "Connection",
     result: "Relation",
@@ -87,8 +108,10 @@ def write_result(
     before_printing: Callable[[], None],
 ) -> None:
     """Compute the result, and write it to the file or to standard output."""
+    from loki_py.client.sql.database import converted, with_microseconds  # noqa: PLC0415
+
     if output == "parquet":
-        result.write_parquet(str(file))
+        with_microseconds(result).write_parquet(str(file), use_tmp_file=False)
         return
     # Select the columns by position, because their names can repeat.
     names = result.columns
@@ -105,7 +128,8 @@ def write_result(
         row = " || ',' || ".join(_csv_cell(f"c{n}") for n in numbers)
         lines = header.union(result.project(as_strings)).project(row)
     else:
-        lines = result.set_alias("_row").project("to_json(_row)::VARCHAR")
+        finite = converted(result, dict.fromkeys(("DOUBLE", "FLOAT"), _JSON_NUMBER))
+        lines = finite.set_alias("_row").project("to_json(_row)::VARCHAR")
     with ExitStack() as stack:
         out = sys.stdout
         if file:

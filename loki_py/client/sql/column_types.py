@@ -5,18 +5,10 @@ a BIGINT, but `007`, `1e5` and `0x1f` stay text, because they may be ids.
 """
 
 import re
-from collections.abc import Collection, Iterable, Iterator, Sequence
 from enum import IntFlag
 
 from loki_py.client.sql.engine import Connection, rows_of
-from loki_py.client.sql.syntax import (
-    Node,
-    constant_of,
-    is_query,
-    literal,
-    nodes_in,
-    path_of,
-)
+from loki_py.client.sql.syntax import literal
 
 
 class Kinds(IntFlag):
@@ -27,26 +19,29 @@ class Kinds(IntFlag):
     DECIMAL = 4
     DURATION = 8
     TEXT = 16
+    LONG = 32
+    """An integer that a DOUBLE would round."""
 
 
-NUMBERS = Kinds.INTEGER | Kinds.DECIMAL
+INTEGERS = Kinds.INTEGER | Kinds.LONG
+NUMBERS = INTEGERS | Kinds.DECIMAL
 
+_TYPES = {
+    "BIGINT": INTEGERS,
+    "DOUBLE": Kinds.INTEGER | Kinds.DECIMAL,
+    "INTERVAL": Kinds.DURATION,
+}
 _UNITS_US = {"ns": 1e-3, "us": 1, "µs": 1, "ms": 1e3, "s": 1e6, "m": 6e7, "h": 3.6e9}
 _PART = rf"([0-9]{{1,9}}(?:\.[0-9]+)?)({'|'.join(_UNITS_US)})"
 _PATTERNS = {
-    Kinds.INTEGER: r"0|-?(?:[1-9][0-9]{0,17}|[1-8][0-9]{18})",
+    Kinds.INTEGER: r"0|-?[1-9][0-9]{0,14}",
+    Kinds.LONG: r"-?(?:[1-9][0-9]{15,17}|[1-8][0-9]{18})",
     Kinds.DECIMAL: r"-?(?:0|[1-9][0-9]{0,14})"
     r"(?:\.[0-9]+(?:[eE][+-]?[0-9]+)?|[eE][+-][0-9]+)",
     Kinds.DURATION: f"(?:{_PART})+",
     Kinds.BLANK: r"(?i:|-|null|none|nil|<nil>|n/a|undefined)",
 }
 """The first that matches a value decides; programs write a BLANK for no number."""
-
-_TEXT_FUNCTIONS = re.compile(
-    r"!?~~\*?|regexp_.*|(?:.*_)?(?:len|length|trim|ltrim|rtrim|lower|upper|left|right)"
-    r"|strlen|substr(?:ing)?|replace|reverse|[lr]pad|contains|prefix|suffix|md5|sha256"
-    r"|(?:starts|ends)_with|instr|strpos|position|.*split.*|strptime|json.*|->>?"
-)
 
 
 def kind_of(value: str) -> Kinds:
@@ -81,14 +76,21 @@ def kinds_in(connection: Connection, cells: str) -> dict[str, Kinds]:
     return kinds
 
 
+def type_of(kinds: Kinds) -> str:
+    """Return the SQL type of a column with these kinds of value."""
+    if found := kinds & ~Kinds.BLANK:
+        for name, allowed in _TYPES.items():
+            if found in allowed:
+                return name
+    return "VARCHAR"
+
+
 def typed(value: str, kinds: Kinds) -> str:
     """Return the SQL that converts a column's text to its type."""
-    match kinds & ~Kinds.BLANK:
-        case Kinds.INTEGER:
-            return f"TRY_CAST({value} AS BIGINT)"
-        case found if found and found in NUMBERS:
-            return f"TRY_CAST({value} AS DOUBLE)"
-        case Kinds.DURATION:
+    match type_of(kinds):
+        case "BIGINT" | "DOUBLE" as name:
+            return f"TRY_CAST({value} AS {name})"
+        case "INTERVAL":
             numbers, units = (
                 f"regexp_extract_all({value}, '{_PART}', {group})" for group in (1, 2)
             )
@@ -97,39 +99,3 @@ def typed(value: str, kinds: Kinds) -> str:
             parts = f"list_transform(list_zip({numbers}, {units}), {us})"
             return f"to_microseconds(list_sum({parts})::BIGINT)"
     return value
-
-
-def used_as_text(tree: Node) -> Iterator[str]:
-    """Yield the columns, in lower case, that a statement treats as text.
-
-    Such a column must not depend on today's values: `user = 'ann'` and `code LIKE '5%'`
-    must also work if all users and codes are numbers.
-    """
-    for node in nodes_in(tree):
-        function = node.get("function_name", "")
-        operands = [*_operands_of(node)]
-        texts = [text for each in operands if (text := constant_of(each)) is not None]
-        has_words = any(kind_of(text) in Kinds.TEXT | Kinds.BLANK for text in texts)
-        if _TEXT_FUNCTIONS.fullmatch(function):
-            yield from _names_of(operands[:1])
-        elif has_words and not function:  # a comparison, IN or coalesce
-            yield from _names_of(operands)
-
-
-def sorted_by(tree: Node, names: Collection[str]) -> set[str]:
-    """Return which of these columns a statement sorts, or takes the extremes of."""
-    keys = [node["expression"] for node in nodes_in(tree) if "null_order" in node]
-    for node in nodes_in(tree):
-        if re.search("min|max|quantile|median", node.get("function_name", "")):
-            keys += _operands_of(node)
-    return {*_names_of(keys)} & {*names}
-
-
-def _operands_of(node: Node) -> Iterator[Node]:
-    if "class" in node and not is_query(node):
-        below = nodes_in([*node.values()], lambda each: "class" in each)
-        yield from (each for each in below if "class" in each)
-
-
-def _names_of(nodes: Iterable[Node]) -> Sequence[str]:
-    return [path[-1].lower() for node in nodes if (path := path_of(node))]

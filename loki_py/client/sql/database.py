@@ -3,22 +3,36 @@
 import difflib
 import re
 import tempfile
+import threading
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import Future, wait
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from functools import partial
+from typing import TypeVar
 
 from loki_py.client.arrow import pa
 from loki_py.client.export import ExportQuery, Warn
-from loki_py.client.sql.column_types import NUMBERS, Kinds, sorted_by, used_as_text
+from loki_py.client.sql.column_types import NUMBERS, Kinds, type_of
 from loki_py.client.sql.conditions import SERVICE
 from loki_py.client.sql.engine import Connection, Relation, duckdb, rows_of
 from loki_py.client.sql.failure import SqlFailed
 from loki_py.client.sql.fetching import Fetcher, Source
 from loki_py.client.sql.statement import Need, needs_of_tokens, needs_of_tree
-from loki_py.client.sql.syntax import Node, Token, literal, statements_of, tree_of
+from loki_py.client.sql.syntax import (
+    Node,
+    Token,
+    identifier,
+    literal,
+    statements_of,
+    tree_of,
+)
 from loki_py.client.sql.tables import MACRO, Table
+from loki_py.client.sql.text_uses import ordered_columns, text_uses
 from loki_py.errors import LokiError
+
+T = TypeVar("T")
 
 MEMORY_LIMIT = "512MB"
 """Beyond this, DuckDB spills to a temporary directory."""
@@ -29,6 +43,11 @@ SAMPLED_ROWS = 5_000
 """The columns that an error suggests are those of this many rows."""
 
 SIMILAR_MAX, LISTED_MAX = 3, 30
+
+INTERRUPT_S_MAX = 2.0
+
+_RULES = {"default_collation", "default_order"}
+"""These settings change what a condition or a sort means, so all is fetched."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,6 +110,7 @@ class Database:
     ) -> None:
         self.connection, self._options = connection, options
         self._fetcher = Fetcher(connection, source, options.asked, options.on_rows)
+        self._has_other_rules = False
 
     def run(self, text: str) -> Relation | None:
         """Run statements in turn; return the last one's result, which is lazy.
@@ -107,36 +127,50 @@ class Database:
             result = self._run_one(tokens)
         return result
 
+    def computed(self, work: Callable[[], T]) -> T:
+        """Call DuckDB on another thread, because it does not notice Ctrl-C itself."""
+        result = Future[T]()
+
+        def compute() -> None:
+            try:
+                result.set_result(work())
+            except Exception as error:  # noqa: BLE001  # the caller gets it
+                result.set_exception(error)
+
+        threading.Thread(target=compute, daemon=True).start()
+        try:
+            return result.result()
+        except KeyboardInterrupt:
+            self.connection.interrupt()
+            wait([result], INTERRUPT_S_MAX)
+            raise
+
     def table_of(self, text: str) -> "pa.Table":
         """Like `run`, but return the whole result; without one, no columns."""
         if (result := self.run(text)) is None:
             return pa.table({})
-        # Data frames have durations, but not Arrow's intervals with months.
-        kinds = [*map(str, result.types)]
-        values = (
-            f"epoch_us(#{n}) AS c{n}" if kind == "INTERVAL" else f"#{n} AS c{n}"
-            for n, kind in enumerate(kinds, 1)
-        )
-        found = result.project(", ".join(values)).to_arrow_table()
+        found = self.computed(with_microseconds(result).to_arrow_table)
         columns = [
-            column.cast(pa.duration("us")) if kind == "INTERVAL" else column
-            for column, kind in zip(found.columns, kinds, strict=True)
+            column.cast(pa.duration("us")) if str(kind) == "INTERVAL" else column
+            for column, kind in zip(found.columns, result.types, strict=True)
         ]
         return pa.table(columns, result.columns)
 
     def _run_one(self, tokens: Sequence[Token]) -> Relation | None:
         text = "".join(token.text for token in tokens)
-        if tree := tree_of(self.connection, text):
+        tree = tree_of(self.connection, text)
+        if tree is None and self._options.is_sandboxed:
+            raise SqlFailed("only SELECT is allowed; a PIVOT needs its values after IN")
+        if tree and not self._has_other_rules:
             needs = needs_of_tree(self.connection, tree)
-        elif self._options.is_sandboxed:
-            raise SqlFailed("only SELECT is allowed")
         else:
+            self._has_other_rules |= any(each.word in _RULES for each in tokens)
             needs = needs_of_tokens(self.connection, tokens)
         tables = self._fetched(needs)
         while True:  # each round adds a column that the statement names
-            self._show(tables, tree or {})
+            with_casts = self._show(tables, text, tree or {})
             try:
-                return self.connection.sql(text)
+                return self.computed(partial(self.connection.sql, with_casts))
             except duckdb.BinderException as error:
                 if not (name := _name_in(error, tables)):
                     raise
@@ -155,21 +189,29 @@ class Database:
                     self._add_column([table], name)
         return tables
 
-    def _show(self, tables: Sequence[Table], tree: Node) -> None:
-        """Create the views. A name has one type in all, so that they can be joined."""
-        kinds = defaultdict[str, Kinds](lambda: Kinds(0))
+    def _show(self, tables: Sequence[Table], text: str, tree: Node) -> str:
+        """Create the views; return the statement with the casts that it needs.
+
+        A name has one type in all tables, so that they can be joined.
+        """
+        found = defaultdict[str, Kinds](lambda: Kinds(0))
         for table in tables:
             for name, field in table.fields.items():
-                kinds[name] |= field.kinds
-        mixed = [n for n, own in kinds.items() if own & NUMBERS and Kinds.TEXT in own]
-        for name in sorted(sorted_by(tree, mixed)):
-            self._options.warn(
-                f"{name} is sorted as text, because not all its values are numbers; "
-                f"TRY_CAST({name} AS DOUBLE) has those that are"
-            )
-        kinds |= dict.fromkeys((SERVICE, *used_as_text(tree)), Kinds.TEXT)
+                found[name] |= field.kinds
+        found[SERVICE] = Kinds.TEXT
+        text, as_text = text_uses(self.connection, text, tree, found)
+        kinds = found | dict.fromkeys(as_text, Kinds.TEXT)
+        for name in sorted({*ordered_columns(tree)} & found.keys()):
+            has_numbers = found[name] & (NUMBERS | Kinds.DURATION)
+            if has_numbers and type_of(kinds[name]) == "VARCHAR":
+                why = "is used as" if name in as_text else "has values that are"
+                self._options.warn(
+                    f"{name} is ordered as text, because it {why} text; "
+                    f"TRY_CAST({name} AS DOUBLE) gives its numbers"
+                )
         for table in tables:
             table.show(kinds)
+        return text
 
     def _add_column(self, tables: Sequence[Table], name: str) -> None:
         """Give one of the tables a column that none of its rows has by this name.
@@ -182,13 +224,29 @@ class Database:
                 return table.add_empty(name)
             columns = table.sampled_columns(SAMPLED_ROWS)
             for column, label in columns.items():
-                if column.lower() == name.lower() and label != name:
-                    return table.rename(name, label)
+                if column.lower() == name.lower() and table.rename(name, label):
+                    return None
             with suppress(LokiError):  # as for a name that is a keyword of LogQL
                 if table.has_elsewhere(name):
                     return table.add_empty(name)
             known |= {*columns}
         raise SqlFailed(_unknown_column(name, tables, known))
+
+
+def converted(result: Relation, templates: Mapping[str, str]) -> Relation:
+    """Put each column into the `{0}` of the template for its type, if there is one."""
+    columns = enumerate(zip(result.columns, result.types, strict=True), 1)
+    return result.project(
+        ", ".join(  # by position, because names can repeat
+            f"{templates.get(str(kind), '{0}').format(f'#{n}')} AS {identifier(name)}"
+            for n, (name, kind) in columns
+        )
+    )
+
+
+def with_microseconds(result: Relation) -> Relation:
+    """Convert intervals, which data frames lack, and which Parquet would round."""
+    return converted(result, {"INTERVAL": "epoch_us({0})"})
 
 
 def _name_in(error: Exception, tables: Sequence[Table]) -> str:

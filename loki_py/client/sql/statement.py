@@ -20,6 +20,7 @@ from loki_py.client.sql.syntax import (
     is_query,
     nodes_in,
     path_of,
+    sort_keys_of,
 )
 
 LOGS, LOGQL = "logs", "logql"
@@ -127,12 +128,15 @@ class _Walk:
         alias = item["alias"] or item.get("table_name") or str(len(scope.maps[0]))
         needs = self._table(item, withs, scope)
         if needs is None:  # such as PIVOT, VALUES or unnest
-            inner = scope.new_child()
+            clauses = [value for key, value in item.items() if key != "source"]
             if source := item.get("source"):
-                self._from(source, withs, inner)
+                clauses += self._from(source, withs, inner := scope.new_child())
+                paths = [*map(path_of, nodes_in(clauses)), item.get("groups", [])]
                 _need_whole(_needs_in(inner))
+                for need in _needs_in(inner):
+                    need.names.update(*paths)
             scope[alias.lower()] = []
-            return [value for key, value in item.items() if key != "source"]
+            return clauses
         for need in needs:
             need.is_whole |= bool(item["column_name_alias"])
             need.is_unchanged &= not (item["column_name_alias"] or item["sample"])
@@ -254,13 +258,8 @@ def _is_plain_star(node: Node) -> bool:
 
 def _is_order_by_all(node: Node, select: Node) -> bool:
     """`ORDER BY ALL` is parsed as a star, but means the selected columns."""
-    keys = _sort_keys_of(select)
+    keys = sort_keys_of(select)
     return len(keys) == 1 and keys[0] is node and not node.get("expr")
-
-
-def _sort_keys_of(select: Node) -> list[Node]:
-    orders = (each.get("orders", ()) for each in select["modifiers"])
-    return [order["expression"] for each in orders for order in each]
 
 
 def _has_more_than_where(select: Node) -> bool:
@@ -271,7 +270,7 @@ def _has_more_than_where(select: Node) -> bool:
 
 def _compares_rows(select: Node) -> bool:
     """Return whether the result of a SELECT with `*` depends on all its columns."""
-    modifiers, keys = select["modifiers"], _sort_keys_of(select)
+    modifiers, keys = select["modifiers"], sort_keys_of(select)
     return (
         bool(select["group_expressions"])
         or select["aggregate_handling"] != "STANDARD_HANDLING"

@@ -75,6 +75,11 @@ def path_of(node: Node) -> list[str]:
     return list(node["column_names"]) if node.get("type") == "COLUMN_REF" else []
 
 
+def sort_keys_of(query: Node) -> list[Node]:
+    orders = (each.get("orders", ()) for each in query["modifiers"])
+    return [order["expression"] for each in orders for order in each]
+
+
 def constant_of(node: Node | None, kind: str = "STRING") -> str | None:
     """Return the text of a literal of this kind; None for any other expression."""
     found = (node or {}).get("literal")

@@ -17,8 +17,9 @@ from loki_py.client.sql.fetching import Fetcher
 from loki_py.client.sql.statement import LOGQL, LOGS, Need
 from loki_py.client.sql.syntax import identifier, literal
 
-MACRO = f"CREATE MACRO {LOGQL}(q) AS TABLE FROM query_table('{LOGQL}_' || md5(q))"
-"""Turns a call into the view of its query, so that no statement is rewritten."""
+MACRO = f"""CREATE MACRO {LOGQL}(q) AS TABLE
+    SELECT * FROM query_table('{LOGQL}_' || md5(q)) AS {LOGQL}"""
+"""Turns a call into the view of its query, so that the statement stays as it is."""
 
 NAMES_MAX = 250
 """With more names, a table is fetched whole; the store allows 256 columns."""
@@ -54,8 +55,8 @@ class Table:
     """`logs`, or the result of one query, for all its mentions in a statement.
 
     Attributes:
-        wanted: the names that may be its fields, by their lower case.
-        fields: those that have values, by their lower case.
+        own_names: see `Need`.
+        fields: those of the wanted names that have values, by their lower case.
     """
 
     def __init__(self, fetcher: Fetcher, needs: Sequence[Need]) -> None:
@@ -131,10 +132,12 @@ class Table:
     def add_empty(self, name: str) -> None:
         self._empty.add(name)
 
-    def rename(self, name: str, label: str) -> None:
-        """Fetch again, with a column whose name is not that of its label."""
-        self._labels[name] = label
-        self.fetch()
+    def rename(self, name: str, label: str) -> bool:
+        """Fetch again with another label for a column; False if that is its label."""
+        if is_new := self._labels[name] != label:
+            self._labels[name] = label
+            self.fetch()
+        return is_new
 
     def sampled_columns(self, rows_max: int) -> dict[str, str]:
         """Return the label of each column that the newest rows have; "" if none."""
@@ -239,13 +242,18 @@ class Table:
     def _columns_of(self, labels: Iterable[str]) -> dict[str, str]:
         """Return each label by its column, which gets `_` until its name is unique."""
         taken, columns = {*self._own}, {}
-        in_order = sorted(
-            labels, key=lambda n: (n not in self._names, not n.islower(), n)
+        left = sorted(
+            (each for each in labels if each != SERVICE or self._query),
+            key=lambda name: (name not in self._names, not name.islower(), name),
         )
-        for label in (each for each in in_order if each != SERVICE or self._query):
-            column = label
-            while column.lower() in taken:
-                column += "_"
-            taken.add(column.lower())
-            columns[column] = label
+        suffix = ""
+        while left:
+            waiting, left = left, []
+            for label in waiting:
+                if (column := label + suffix).lower() in taken:
+                    left.append(label)
+                else:
+                    taken.add(column.lower())
+                    columns[column] = label
+            suffix += "_"
         return dict(sorted(columns.items()))

@@ -131,7 +131,7 @@ def test_wrong_request_gets_its_status(server, params, reason):
 
 
 def running_exports(server):
-    listed = httpx.get(f"{server.url}/queries").json()["data"]["running"]
+    listed = httpx.get(f"{server.url}/queries", timeout=60).json()["data"]["running"]
     return [each["id"] for each in listed if each["route"].endswith("export")]
 
 

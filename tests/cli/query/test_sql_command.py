@@ -14,7 +14,9 @@ from collections import Counter
 from pathlib import Path
 
 import httpx
+import polars as pl
 import pytest
+from fakes.endless import LINE, Endless
 from fakes.lakes import run_sql
 from fakes.waiting import until
 
@@ -111,24 +113,25 @@ def test_five_questions_of_the_page(entries):
     assert weeks == [(name, now[name], ever[name] - now[name]) for name in sorted(now)]
 
 
-def test_ctrl_c_ends_the_command_and_the_servers_work():
+def test_ctrl_c_ends_the_command_and_the_servers_work(tmp_path):
     def running():
-        return httpx.get(f"{server.url}/queries").json()["data"]["running"]
+        return httpx.get(f"{server.url}/queries", timeout=60).json()["data"]["running"]
 
     def started(statement):
         arguments = [sys.executable, "-m", "loki_py", "sql", "--addr", server.url]
         return subprocess.Popen([*arguments, statement], stderr=subprocess.PIPE)
 
-    slow = '{app="a"} | line_format "{{ range (until 9000) }}{{ end }}{{ __line__ }}"'
     with Server() as server, Client(server.url) as client:
+        server.prefix = (endless := Endless(tmp_path)).prefix
         server.start()
-        client.push_lines({"app": "a"}, ["a"] * 100_000)
-        with started(f"SELECT max(line) FROM logql('{slow}')") as fetching:
-            until(running)
+        client.push_lines({"app": "a"}, [LINE])
+        query = f'{{app="a"}} | decolorize |= "{LINE}"'
+        with started(f"FROM logql('{query}')") as fetching:
+            until(endless.works, seconds=60)
             fetching.send_signal(signal.SIGINT)
             assert fetching.wait(10) == 130
         until(lambda: not running(), seconds=5)
-        with started("SELECT sum(hash(range)) FROM range(1e14::BIGINT)") as computing:
+        with started("SELECT sum(hash(range)) FROM range(2e10::BIGINT)") as computing:
             assert b"0 rows fetched" in computing.stderr.readline()
             computing.send_signal(signal.SIGINT)
             assert computing.wait(10) == 130
@@ -160,3 +163,15 @@ def test_without_a_server_lines_count_once_unless_deleted_or_expired(tmp_path):
 
     assert rows_of("--data-dir", server.data, statement) == [("kept", 101)]
     assert rows_of("-c", config, "--config.expand-env", statement) == [("kept", 101)]
+
+
+def test_files_have_exact_values_and_outlast_a_failure(tmp_path):
+    file = tmp_path / "out"
+    failing = "SELECT if(range = 500000, error('late'), 1) FROM range(600000)"
+
+    run_sql("-o", "parquet", "--file", file, "SELECT INTERVAL '2us' AS took")
+    failed = run_sql("-o", "csv", "--file", file, failing)
+
+    assert (failed.returncode, [*tmp_path.iterdir()]) == (1, [file])
+    assert pl.read_parquet(file).rows() == [(2,)]
+    assert rows_of("SELECT 'nan'::DOUBLE AS a, 0.5::DOUBLE AS b") == [("nan", 0.5)]
