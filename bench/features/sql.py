@@ -2,6 +2,7 @@
 
     sql --real FILE ... --streams 500 --megabytes 160 --repeat 3     see mixed.py
         --victorialogs URL PID
+        --also PATH       this `loki-py` serves Flight too, on the merged packs
 
 The logs need `trace_id` as metadata, and a JSON service that logs durations. Statements
 run through `Client.sql`, so without the command's start, which is timed apart. `spill`
@@ -9,13 +10,14 @@ is the command itself, sorting all lines.
 """
 
 import re
-import resource
+import shutil
 import statistics
 import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Callable
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 from urllib.parse import urlencode
@@ -23,7 +25,7 @@ from urllib.parse import urlencode
 import duckdb
 
 from bench import mixed
-from bench.support.server import memory_of, reset_peak_memory, settled_cpu_s_of
+from bench.support.server import Server, highest_heap, memory_of, settled_cpu_s_of
 from bench.support.stores import VictoriaLogs, request
 from bench.workloads.real_logs import ALL, DURATION_KEY
 from launcher.ports import free_port
@@ -81,27 +83,27 @@ def by_flight(flight: FlightClient, statement: str, tables: dict, span: dict) ->
         return database.sql(named).to_arrow_table().column(0).to_pylist()
 
 
-def measure(run: mixed.Run, store, state: str, port: int, peer) -> None:
+def measure(run: mixed.Run, store, state: str, ports: dict[str, int], peer) -> None:
     span = {"start": run.workload.start_ns, "end": run.workload.end_ns}
     with Client(store.url, tenant="1") as client:
-        flight = FlightClient(f"grpc://127.0.0.1:{port}", tenant="1")
         for name, case in cases_of(*duration_field(client, span)).items():
             statement, tables, logsql = case
             calls = {n: f"logql('{query}')" for n, (query, _) in tables.items()}
             own = statement.format_map(calls)
             seconds, found = median_s(run, partial(client.sql, own, **span))
-            flight_s, wanted = median_s(
-                run, partial(by_flight, flight, statement, tables, span)
-            )
-            is_right = found.to_arrow().column(0).to_pylist() == wanted
-            record = {"rows": len(found), "seconds": seconds, "flight_s": flight_s}
+            record = {"rows": len(found), "seconds": seconds, "problem": ""}
+            for key, port in ports.items():
+                with FlightClient(f"grpc://127.0.0.1:{port}", tenant="1") as flight:
+                    ask = partial(by_flight, flight, statement, tables, span)
+                    record[key], wanted = median_s(run, ask)
+                if found.to_arrow().column(0).to_pylist() != wanted:
+                    record["problem"] = "differs from Flight"
             if peer:
                 url = f"{peer.url}/select/logsql/query?{urlencode({'query': logsql})}"
                 ask = partial(request, url, headers={"AccountID": "1"})
                 record["victorialogs_s"], rows = median_s(run, ask)
                 record["victorialogs_rows"] = len(rows.splitlines())
-            problem = "" if is_right else "differs from Flight"
-            run.report(measured=name, state=state, **record, problem=problem)
+            run.report(measured=name, state=state, **record)
 
 
 def measure_command(run: mixed.Run, store, line_bytes: int) -> None:
@@ -116,23 +118,30 @@ def measure_command(run: mixed.Run, store, line_bytes: int) -> None:
     )
     run.report(measured="bytes", of_lines=round(len(sent) / line_bytes, 3))
     settled_cpu_s_of(store.pid)
-    reset_peak_memory(store.pid)
     began_s = time.perf_counter()
     output = "-o", "parquet", "--file", run.folder / "sorted.parquet"
-    subprocess.run(
-        [*command, *output, "SELECT line FROM logs ORDER BY line"], check=True
-    )
+    sorting = [*command, *output, "SELECT line FROM logs ORDER BY line"]
+    command_mib = 0.0
+    with highest_heap(store.pid) as server, subprocess.Popen(sorting) as process:
+        while process.poll() is None:
+            with suppress(OSError):
+                command_mib = max(
+                    command_mib, memory_of(process.pid)["resident_mib_highest"]
+                )
+            time.sleep(0.05)
     run.report(
         measured="spill",
         seconds=round(time.perf_counter() - began_s, 1),
-        command_mib=resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss >> 10,
-        server_mib=memory_of(store.pid),
+        command_mib=command_mib,
+        server=server,
+        problem="failed" if process.returncode else "",
     )
 
 
 def main() -> int:
     parser = mixed.workload_parser(__doc__)
     parser.add_argument("--victorialogs", nargs=2, metavar=("URL", "PID"))
+    parser.add_argument("--also", type=Path)
     args, port, peer = parser.parse_args(), free_port(), None
     args.only = "^$"
     with tempfile.TemporaryDirectory(prefix="loki-py-sql-") as folder:
@@ -147,9 +156,19 @@ def main() -> int:
         }
         with run.started(settings | mixed.NO_DELAY) as store:
             store.fill("json", run.bodies["json"], run.flushes)
-            measure(run, store, "hot", port, peer)
+            measure(run, store, "hot", {"flight_s": port}, peer)
             measure_command(run, store, run.records[0]["line_bytes"])
             store.compact()
-        with run.started(settings) as store:
-            measure(run, store, "compacted", port, peer)
+        with run.started(settings) as store, ExitStack() as stack:
+            ports = {"flight_s": port}
+            if args.also:
+                ports["also_flight_s"] = other = free_port()
+                own = (
+                    mixed.SETTINGS | settings | {"lake.flight_listen_port": str(other)}
+                )
+                own["common.storage.filesystem.chunks_directory"] = str(
+                    shutil.copytree(f"{folder}/chunks", f"{folder}/also")
+                )
+                stack.enter_context(Server(own, program=args.also)).start()
+            measure(run, store, "compacted", ports, peer)
     return any(record.get("problem") for record in run.records)

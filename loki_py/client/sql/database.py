@@ -82,18 +82,15 @@ def database_of(source: Source, options: Options) -> "Iterator[Database]":
         }
         if options.threads_count:
             settings["threads"] = str(options.threads_count)
-        if options.timezone:
-            settings["TimeZone"] = options.timezone
+        # These can be set only in a running database.
+        later = {"TimeZone": options.timezone} if options.timezone else {}
         if options.is_sandboxed:
-            settings |= {
-                "max_temp_directory_size": SANDBOX_DISK_LIMIT,
-                "autoload_known_extensions": "false",
-                "enable_external_access": "false",
-                "lock_configuration": "true",
-            }
-        setting = "".join(f"SET {k} = {literal(v)};" for k, v in settings.items())
+            settings["max_temp_directory_size"] = SANDBOX_DISK_LIMIT
+            settings["autoload_known_extensions"] = "false"
+            later |= {"enable_external_access": "false", "lock_configuration": "true"}
+        setting = "".join(f"SET {k} = {literal(v)};" for k, v in later.items())
         try:
-            with duckdb.connect() as connection:
+            with duckdb.connect(config={**settings}) as connection:
                 rows_of(connection, setting + MACRO)
                 yield Database(connection, source, options)
         except duckdb.Error as error:
