@@ -280,7 +280,7 @@ class Connections:
         Raises: RequestFailed; after retries, the error of the last attempt.
         """
         send = partial(self._request_once, method, path, body, headers or {})
-        return self._retrying(send, retries_max).data
+        return self._retrying(send, retries_max)
 
     @contextmanager
     def stream(self, path: str, params: Params) -> "Iterator[urllib3.BaseHTTPResponse]":
@@ -289,7 +289,7 @@ class Connections:
         Raises: RequestFailed, also if the connection breaks within the block.
         """
         path, form = self._path_to_get(path, ()), urlencode(params).encode()
-        send = partial(self._request_once, "POST", path, form, _FORM, is_read=False)
+        send = partial(self._response_to, "POST", path, form, _FORM, is_read=False)
         response = self._retrying(send, self._retries_max)
         try:
             yield response
@@ -320,13 +320,18 @@ class Connections:
             close_pools(manager)
 
     def _request_once(
+        self, method: str, path: str, body: bytes | None, headers: Mapping[str, str]
+    ) -> bytes:
+        return self._response_to(method, path, body, headers, is_read=True).data
+
+    def _response_to(
         self,
         method: str,
         path: str,
         body: bytes | None,
         headers: Mapping[str, str],
         *,
-        is_read: bool = True,
+        is_read: bool,
     ) -> "urllib3.BaseHTTPResponse":
         if os.getpid() != self._pid:
             # After a fork, drop the parent's sockets; processes must not share them.

@@ -222,9 +222,9 @@ def test_paging_stops_at_the_limit(store, client):
         streams_response(({"app": "a"}, [(T + 4, "d", {}), (T + 3, "c", {})])),
     ]
 
-    found = client.query('{app="a"}', start=T, end=T + 9, limit=3, page_entries=2)
+    found = client.query('{app="a"}', start=T, end=T + 9, limit=2, page_entries=2)
 
-    assert found.lines == ["e", "d", "c"]
+    assert (found.lines, found.is_truncated) == (["e", "d"], True)
     assert [request[2]["limit"] for request in store.requests] == ["2", "2"]
 
 

@@ -306,6 +306,7 @@ def test_pruned_image_with_extras_has_what_the_program_loads(engine, images, ima
 
     plain = "run", *options, "--entrypoint=python", image, "-c"
     engine(*plain, "import authlib, google.auth, obstore, redis")
+    assert engine("run", *options, image, "sql", "SELECT 7 AS n").split() == ["n", "7"]
     assert "No module named" in engine.attempt(*plain, "import pyiceberg").stderr
     services = engine("run", *options, "--entrypoint=python", full, "-c", USE_LIBRARIES)
 

@@ -35,6 +35,8 @@ OUTDATED_TESTS = {
     "test_compact_prints_the_result_and_fails_if_a_day_has_a_problem": "one member",
     "tests/cli/test_settings.py::"
     "test_cluster_of_loki_without_a_replication_factor_gets_a_note": "one replica",
+    "tests/client/test_client.py::"
+    "test_paging_stops_at_the_limit": "no request for one more entry",
     "tests/client/test_proxies.py::"
     "test_a_tail_goes_through_the_proxy": "no query before the tail",
     "tests/client/test_tail.py::"

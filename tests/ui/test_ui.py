@@ -229,6 +229,25 @@ def test_downloads_have_every_line_and_csv_escapes_formulas(open_page, store):
     assert len(rows) == len(saved[".jsonl"].splitlines()) == len(lines)
 
 
+def test_download_has_all_lines_of_one_timestamp_or_is_not_saved(open_page, store):
+    at_ns = time.time_ns() - 10**9
+    pairs = [(at_ns + max(k - 5_999, 0), f"tied {k}") for k in range(6_500)]
+    push(store, [({"app": "tied"}, pairs)])
+    page = open_page(query='{app="tied"}')
+    expect(page.locator(".row").first).to_be_visible()
+
+    page.locator("#download").click()
+    with page.expect_download() as download:
+        page.get_by_role("button", name="(.log)").click()
+    cut = '{"line":"a"}\n"the export is incomplete: 504 request timed out'
+    page.route("**/export?*", lambda route: route.fulfill(body=cut))
+    page.locator("#download").click()
+    page.get_by_role("button", name="(.log)").click()
+
+    assert len({*download.value.path().read_text().splitlines()}) == 6_500
+    expect(page.get_by_text("incomplete: 504 request timed out")).to_be_visible()
+
+
 def test_expensive_query_needs_confirmation_and_shows_its_cost(open_page):
     page = open_page(query=SHOP)
     expect(page.locator("#cost")).to_contain_text("read")

@@ -1,5 +1,6 @@
 """While ingesters are absent, the UI offers what is there, and marks it."""
 
+import json
 import re
 
 import pytest
@@ -8,7 +9,7 @@ from ui.conftest import violations
 
 from loki_py.api.http.partial import ADVICE
 
-READS = re.compile("/loki/api/v1/(query|label|series|index|insights)")
+READS = re.compile("/loki/api/v1/(query|export|label|series|index|insights)")
 QUERY = '{app="shop"}'
 
 
@@ -19,7 +20,11 @@ def page(window):
     def respond(route):
         if "allow_partial_response=true" in route.request.url:
             warnings = ["partial response: n4 and n5 are absent"]
-            route.fulfill(json=route.fetch().json() | {"warnings": warnings})
+            if "/export" in route.request.url:
+                headers = {"x-export-warnings": json.dumps(warnings)}
+                route.fulfill(body=route.fetch().body(), headers=headers)
+            else:
+                route.fulfill(json=route.fetch().json() | {"warnings": warnings})
         elif "allow_partial_response=false" in route.request.url:
             route.fulfill(status=500, body="Too many are absent")
         else:
