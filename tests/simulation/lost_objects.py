@@ -132,7 +132,8 @@ def lose_packs(world, rng, *, tenant, what, then, restart):
     """Delete packs, maybe with index files; each result is then exact, or fails."""
     model = world.tenants[tenant]
     recover(world, rng)
-    run_compactors(world)
+    for _ in range(2):  # a round may cause flushes, which only the next one records
+        run_compactors(world)
     contents = world.reader.contents(tenant)
     if _is_compacting(world) or not contents.live_packs():
         raise NotPossible

@@ -261,6 +261,7 @@ def _checked_tail(
     """Check that no line is invented or repeated; without a fault, none is missing."""
     model, server = world.tenants[tenant], world.serving(node, "querier").server
     params = {"query": chosen.text, "start": SCHEDULER.true_ns(), "limit": 1}
+    may_be_refused = world.may_report_loss  # like a query, until the loss is accepted
     with (
         _tail_slot(world, tenant),
         world.watching() as was_calm,
@@ -281,7 +282,7 @@ def _checked_tail(
     allowed = Counter(e.id for e in model.sendings.elements() if chosen.matches(e))
     if extra := shown - allowed:
         raise Violation(f"a tail has lines too often: {tenant}: {some_of(extra)}")
-    if not is_complete:
+    if not is_complete or (may_be_refused and socket.status != 101):
         return
     if socket.status != 101:
         raise Violation(f"a tail ends without a fault: {tenant}: {socket}")
