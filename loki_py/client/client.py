@@ -125,8 +125,13 @@ class Client:
         return client
 
     def _use(self, connections: Connections) -> None:
-        self.connections, self._server = connections, connections.server
+        self._connections, self._server = connections, connections.server
         self._get = connections.get
+
+    @property
+    def connections(self) -> Connections:
+        """For requests that the client has no method for, such as exports."""
+        return self._connections
 
     def __enter__(self) -> Self:
         return self
@@ -136,7 +141,7 @@ class Client:
 
     def close(self) -> None:
         """Close connections; the client may still be used and opens new ones."""
-        self.connections.close()
+        self._connections.close()
 
     def push(self, entries: Iterable[Entry]) -> int:
         """Store entries and return their number; they are durable when this returns.
@@ -187,7 +192,7 @@ class Client:
     def _push(self, items: Iterable[Item]) -> int:
         pushed = 0
         for body, count in bodies(items):
-            self.connections.post(PUSH, body, JSON_HEADERS)
+            self._connections.post(PUSH, body, JSON_HEADERS)
             pushed += count
         return pushed
 
@@ -254,7 +259,7 @@ class Client:
             raise ValueError(f"direction is forward or backward, not {direction!r}")
         if page_entries < 1:
             raise ValueError(f"a page must have at least one entry, not {page_entries}")
-        fetch = partial(fetch_page, self.connections, query)
+        fetch = partial(fetch_page, self._connections, query)
         whole = Page(*times_ns, page_entries, direction == "forward")
         return pages(fetch, whole, entries_max=limit)
 
@@ -283,7 +288,7 @@ class Client:
         elif end is not None:
             asked = replace(asked, end_ns=ns_of(end))
         warnings: list[str] = []
-        source = partial(exported, self.connections, warn=warnings.append)
+        source = partial(exported, self._connections, warn=warnings.append)
         with database_of(source, Options(asked, warnings.append)) as database:
             return Table(database.table_of(statement), [*dict.fromkeys(warnings)])
 
