@@ -5,6 +5,7 @@ Each format has a `failure`: an ending that names the cause, and that parsers re
 
 import io
 import json
+from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from typing import ClassVar
 
@@ -23,7 +24,7 @@ _ZSTD = pa.ipc.IpcWriteOptions(compression=pa.Codec("zstd", 1), use_threads=Fals
 _OLDEST = pl.CompatLevel.oldest()
 
 
-class Format:
+class Format(ABC):
     """Encodes the batches of one export, in order."""
 
     media_type: ClassVar[str]
@@ -35,8 +36,8 @@ class Format:
     def beginning(self) -> bytes:
         return b""
 
-    def rows(self, batch: "pa.RecordBatch") -> bytes:
-        raise NotImplementedError
+    @abstractmethod
+    def rows(self, batch: "pa.RecordBatch") -> bytes: ...
 
     def ending(self, warnings: Sequence[str]) -> bytes:  # noqa: ARG002
         return b""
