@@ -163,6 +163,9 @@ class Batch:
         else:
             share_of = partial(_share_in, steps.all[at])
         groups = [*batches_of(tasks, share_of)]
+        is_slow = steps.leaf.evaluator.by_line and not steps.leaf.stops_early
+        if is_slow and at >= steps.reading_from and not groups[1:]:  # use a second core
+            groups = [*batches_of(tasks, lambda task: 2 * share_of(task))]
         return [(_first_step_of(steps, g, at) if groups[1:] else at, g) for g in groups]
 
     def _place_of(self, tasks: Tasks) -> Place:

@@ -43,6 +43,9 @@ SHAPED_SHARE_MIN, SEARCH_SHAPED_MIN = 1 / 4, 3 / 4
 """Shapes pay if this share of the rows has them, since the others are decompressed. A
 search needs the higher share, because it reads block files in place."""
 
+SHAPES_BYTES_SHARE_MAX = 1 / 6
+"""Nor do they pay if they and their values take more than this share of the lines."""
+
 
 class HotTier(Step[None]):
     """`may_gain` tells whether the leaf has any use for the packs of a flush."""
@@ -114,7 +117,7 @@ class HotTier(Step[None]):
         if self._rollups:
             fit = all(blocks_for([pack.chunks() for pack in packs], self._rollups))
             return [*map(task.of, packs)] if fit else rows.block_tasks()
-        shapes_pay = self._shapes_pay(packs)
+        shapes_pay = self._shapes_pay(packs, [each.copy for each in copies if each])
         if shapes_pay and not rows.first_count:
             return [*map(task.of, packs)]
         if self._prune.query_of(rows):
@@ -130,8 +133,13 @@ class HotTier(Step[None]):
         later = self._packs_of(rest, copies) if rest.members else ()
         return [*first.block_tasks(), *map(task.of, later)]
 
-    def _shapes_pay(self, packs: Sequence[PackFragment]) -> bool:
+    def _shapes_pay(
+        self, packs: Sequence[PackFragment], copies: Sequence[PackCopy]
+    ) -> bool:
         if not (self._uses_shapes and all(p.footer and p.footer.shapes for p in packs)):
+            return False
+        shapes_bytes = sum(b.unpacked_bytes for c in copies for b in c.footer.shapes)
+        if shapes_bytes > SHAPES_BYTES_SHARE_MAX * sum(c.line_bytes for c in copies):
             return False
         shaped_count = sum(map(self._shapes.shaped_rows, packs))
         return shaped_count >= self._shaped_share_min * sum(p.rows_max for p in packs)

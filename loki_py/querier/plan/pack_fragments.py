@@ -72,6 +72,10 @@ class PackCopy(NamedTuple):
     labels: "pa.LargeStringArray"
     numbers: Rows
 
+    @property
+    def line_bytes(self) -> int:
+        return int(self.numbers[-1].sum())
+
 
 class PackCopies(PackReader, Protocol):
     """Reads the files in `paths`, which are by the keys of their packs."""
