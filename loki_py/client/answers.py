@@ -61,6 +61,8 @@ class _Result(msgspec.Struct):
     kind: str = msgspec.field(name="resultType")
     result: msgspec.Raw
     stats: msgspec.Raw = msgspec.Raw(b"{}")
+    ids: list[str] = []
+    next_id: str | None = msgspec.field(name="next", default=None)
     flags: list[str] = msgspec.field(name="encodingFlags", default_factory=list)
 
 
@@ -102,6 +104,8 @@ class Rows:
         streams: the label sets of the rows.
         stream: for each row, the index of its label set in `streams`.
         extras: each row's metadata and parsed labels; empty if no row has any.
+        ids: each row's id; empty unless the store was asked for them, and has them.
+        next_id: the id after which the next page begins; None if the store has no ids.
     """
 
     streams: list[dict[str, str]] = field(default_factory=list)
@@ -110,6 +114,8 @@ class Rows:
     lines: list[str] = field(default_factory=list)
     extras: list[Extra] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
+    ids: list[str] = field(default_factory=list)
+    next_id: str | None = None
 
     def append(self, other: "Rows") -> None:
         offset = len(self.streams)
@@ -144,6 +150,8 @@ class Rows:
             lines=[self.lines[at] for at in order],
             extras=[self.extras[at] for at in order] if self.extras else [],
             warnings=self.warnings,
+            ids=[self.ids[at] for at in order] if self.ids else [],
+            next_id=self.next_id,
         )
 
 
@@ -179,6 +187,7 @@ def decode_rows(body: bytes, *, forward: bool) -> Rows:
         )
     rows = _rows_of(response.data.result, response.data.flags)
     rows.warnings = response.warnings
+    rows.ids, rows.next_id = response.data.ids, response.data.next_id
     times = rows.timestamp_ns
     order = sorted(range(len(times)), key=times.__getitem__, reverse=not forward)
     return rows.taken(order)

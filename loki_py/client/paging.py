@@ -1,7 +1,8 @@
 """Query more entries than one response may hold, page by page.
 
 A page begins at the last timestamp of the previous page, because more entries may have
-that timestamp; duplicates are dropped.
+that timestamp. The store skips those up to the id that it gave as `next`. Loki has no
+ids and sends them again, so they are dropped here.
 """
 
 import re
@@ -17,12 +18,19 @@ _OVER_LIMIT = re.compile(r"max_entries_limit\w* \(\d+ > (\d+)\)")
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """The query for one page: entries of [start_ns, end_ns)."""
+    """The query for one page: entries of [start_ns, end_ns).
+
+    Attributes:
+        after: the id of the entry after which the page begins.
+        ids: the parameter that asks for ids: `next`, `all` or "".
+    """
 
     start_ns: int
     end_ns: int
     limit: int
     forward: bool
+    after: str = ""
+    ids: str = ""
 
     def params(self, query: str) -> list[tuple[str, str]]:
         return [
@@ -31,6 +39,7 @@ class Page:
             ("end", str(self.end_ns)),
             ("limit", str(self.limit)),
             ("direction", "forward" if self.forward else "backward"),
+            *(pair for pair in [("ids", self.ids), ("after", self.after)] if pair[1]),
         ]
 
 
@@ -46,13 +55,16 @@ def pages(
 
     Args:
         page: the whole time range to fetch; its `limit` is the page size. That may be
-            the store's limit, so a request exceeds it only if one timestamp fills it.
+            the store's limit, so a request exceeds it only if one timestamp fills it
+            and the store has no ids.
     """
     assert page.limit > 0
     size, given, edge_ns = page.limit, 0, page.start_ns
     boundary: Counter[Hashable] = Counter()
+    if entries_max is None or entries_max > size:
+        page = replace(page, ids=page.ids or "next")
     while page.start_ns < page.end_ns:
-        repeated = boundary.total()
+        repeated = 0 if page.after else boundary.total()
         # Pages within one timestamp double, because each repeats all earlier ones.
         wanted = size - repeated if repeated < size else repeated
         if entries_max is not None:
@@ -65,7 +77,8 @@ def pages(
         except RequestFailed as error:
             page = replace(page, limit=_limit_after(error, repeated, edge_ns))
             rows = fetch(page)
-        fresh = _without(rows, boundary)
+        is_continued = page.after and rows.next_id is not None
+        fresh = rows if is_continued else _without(rows, boundary)
         if fresh.lines or rows.warnings:
             yield fresh
         given += len(fresh.lines)
@@ -75,6 +88,7 @@ def pages(
             edge_ns, boundary = rows.timestamp_ns[-1], Counter()
         at_edge = (i for i, at_ns in enumerate(rows.timestamp_ns) if at_ns == edge_ns)
         boundary |= Counter(rows.identities(at_edge))  # their order may vary
+        page = replace(page, after=rows.next_id or "")
         if page.forward:
             page = replace(page, start_ns=edge_ns)
         else:

@@ -14,6 +14,7 @@ from loki_py.base.time_units import NS_PER_S
 from loki_py.errors import QueryInvalid
 from loki_py.logql import ast
 from loki_py.logql.exec.empty_labels import long_sum_without_empty
+from loki_py.logql.exec.entry_ids import Page
 from loki_py.logql.exec.grid import Grid, instant_grid, range_grid
 from loki_py.logql.exec.log_leaf import CompiledLog, LogEvaluator, compiled_log
 from loki_py.logql.exec.range_leaf import RangeEvaluator
@@ -60,6 +61,7 @@ class LogPlan:
     """The plan of a log query: one leaf, which may stop early."""
 
     leaf: Leaf[LogEvaluator]
+    page: Page | None = None
 
     @property
     def leaves(self) -> tuple[Leaf[LogEvaluator]]:
@@ -72,7 +74,7 @@ class LogPlan:
     def finish(self) -> Result:
         """Return the result. Raises: QueryInvalid, LimitExceeded."""
         evaluator = self.leaf.evaluator
-        return Result(evaluator.finish(), evaluator.rows_matched)
+        return Result(evaluator.finish(self.page), evaluator.rows_matched)
 
 
 class RangeResult(NamedTuple):

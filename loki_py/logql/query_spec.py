@@ -1,6 +1,6 @@
 """A query with its parameters, from which any process can build the same plan. Pure."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from loki_py.logql import ast
 from loki_py.logql.parser import PARSED_CHARS_MAX, parse
@@ -26,6 +26,14 @@ class QuerySpec:
     instant: bool = False
     categorize: bool = False
     afresh: bool = False
+
+    def from_time(self, first_ns: int) -> "QuerySpec":
+        """Return a log query without the times that it reads before `first_ns`."""
+        if self.forward:
+            return replace(
+                self, start_ns=min(max(self.start_ns, first_ns), self.end_ns)
+            )
+        return replace(self, end_ns=max(min(self.end_ns, first_ns + 1), self.start_ns))
 
     def plan(
         self,

@@ -50,6 +50,9 @@ class Streams:
         line: large_string[n].
         categories: set if the caller asked for categorised labels; `labels`
             are then stream labels alone.
+        ids: the id of each row, if the caller asked for them.
+        next_id: if asked for, the id after which the next page begins; "" if the
+            result is not full.
     """
 
     labels: Sequence[Labels]
@@ -57,6 +60,8 @@ class Streams:
     timestamp_ns: Indices
     line: "pa.LargeStringArray"
     categories: Categories | None = None
+    ids: Sequence[str] | None = None
+    next_id: str | None = None
 
     def __len__(self) -> int:
         return len(self.timestamp_ns)

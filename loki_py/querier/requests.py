@@ -5,6 +5,7 @@ from dataclasses import dataclass, field, replace
 
 from loki_py.errors import QueryInvalid
 from loki_py.logql import ast
+from loki_py.logql.exec.entry_ids import Page
 from loki_py.logql.parser import parse
 from loki_py.model.matchers import Matcher
 from loki_py.model.results import Result
@@ -29,6 +30,7 @@ class RangeRequest:
         afresh: bypass the result cache.
         explain: also return the physical plan.
         is_rule: whether the ruler runs it.
+        page: where a log query begins within a timestamp, and which ids it returns.
     """
 
     query: str
@@ -43,6 +45,7 @@ class RangeRequest:
     afresh: bool = False
     explain: bool = False
     is_rule: bool = False
+    page: Page | None = None
 
 
 @dataclass(frozen=True, slots=True)

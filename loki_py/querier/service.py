@@ -27,8 +27,9 @@ from loki_py.cluster.protocols import EntrySource, WithWarnings, warnings_of
 from loki_py.config.limits import Overrides
 from loki_py.errors import DataUnreadable, QueryTimeout
 from loki_py.logql import ast
+from loki_py.logql.exec.entry_ids import Page
 from loki_py.logql.parser import parse
-from loki_py.logql.plan import Leaf, MetricPlan, Plan
+from loki_py.logql.plan import Leaf, LogPlan, MetricPlan, Plan
 from loki_py.logql.query_spec import LeafSpec, QuerySpec
 from loki_py.logql.traits import is_repeatable
 from loki_py.model.label_policy import LabelPolicy
@@ -68,6 +69,9 @@ T = TypeVar("T")
 INLINE_FINISH_BYTES_MAX = 64 << 10
 """An instant query that has reserved at most this much finishes on the event loop."""
 
+SKIPPED_EXPECTED = 100
+"""A page is read twice if more entries of its first timestamp precede it."""
+
 DRILLDOWN = "grafana-lokiexplore-app"
 """The query tag `source` of Logs Drilldown, which prefers some series to an error."""
 
@@ -85,6 +89,9 @@ class LeafOutcome(NamedTuple):
     read: ReadStats
     skipped: Skipped
     plan: LeafPlan
+
+
+_Evaluated: TypeAlias = tuple[Result, Sequence[LeafOutcome], Plan]
 
 
 class Querier:
@@ -196,7 +203,8 @@ class Querier:
             categorize=request.categorized,
             afresh=request.afresh or not is_repeatable(expr),
         )
-        return _Query(spec, expr, request.tags, is_too_old=span is None)
+        page = request.page if is_log else None
+        return _Query(spec, expr, request.tags, is_too_old=span is None, page=page)
 
     async def query(self, tenant: str, request: InstantRequest) -> QueryResponse:
         """Return the value of a metric query at one time.
@@ -432,27 +440,80 @@ class Querier:
     async def _response(
         self, tenant: str, query: "_Query", *, explain: bool
     ) -> QueryResponse:
-        attempt = partial(self._evaluate, query)
+
+        async def attempt(
+            context: QueryContext,
+        ) -> tuple[Result, Sequence[LeafOutcome]]:
+            evaluate = self._evaluate_page if query.page else self._evaluate
+            result, outcomes, _ = await evaluate(query, context)
+            return result, outcomes
+
         result, cost, warnings = await self.run(tenant, attempt, explain=explain)
         cost = replace(
             cost, rows_matched=result.rows_matched, rows_returned=_rows_of(result.data)
         )
         return QueryResponse(result, cost, warnings)
 
-    async def _evaluate(
-        self, query: "_Query", context: QueryContext
-    ) -> tuple[Result, Sequence[LeafOutcome]]:
+    async def _evaluate(self, query: "_Query", context: QueryContext) -> _Evaluated:
         """Compute the result; of a repeated query, only what may have changed."""
         refresh = self._refresh_of(query, context)
-        result, outcomes = await self._evaluate_part(query, context, refresh)
+        result, outcomes, plan = await self._evaluate_part(query, context, refresh)
         if result is None:
             assert refresh is not None
             refresh.give_up()
-            result, outcomes = await self._evaluate_part(query, context, refresh)
+            result, outcomes, plan = await self._evaluate_part(query, context, refresh)
             assert result is not None
         elif refresh and refresh.is_narrowed:
             outcomes[0].read.reused_ns = refresh.spec.start_ns - query.spec.start_ns
-        return result, outcomes
+        return result, outcomes, plan
+
+    async def _evaluate_page(
+        self, query: "_Query", context: QueryContext
+    ) -> _Evaluated:
+        """Compute a page of a log query, which may begin and end within timestamps.
+
+        Only the first timestamp of a scan is sure to be in the order of arrival. The
+        next page begins with the last one, so this page reads that one again.
+        """
+        result, outcomes, plan = await self._evaluate_from_edge(query, context)
+        assert isinstance(plan, LogPlan)
+        evaluator, edge = plan.leaf.evaluator, query.page and query.page.edge
+        tied_ns = evaluator.tied_ns
+        if tied_ns is None or (edge and edge.timestamp_ns == tied_ns):
+            return result, outcomes, plan
+        spec = replace(query.spec, start_ns=tied_ns, end_ns=tied_ns + 1)
+        ties, [leaf] = self._plan(replace(query, spec=spec), context.tenant, None)
+        assert isinstance(ties, LogPlan)
+        outcome = await self.scan(context, leaf)
+
+        def finish() -> Result:
+            evaluator.replace_rows_at(tied_ns, ties.leaf.evaluator.rows())
+            return plan.finish()
+
+        return await self.executor.call(finish), [*outcomes, outcome], plan
+
+    async def _evaluate_from_edge(
+        self, query: "_Query", context: QueryContext
+    ) -> _Evaluated:
+        """Read enough entries for a page, besides those that it skips."""
+        if not (query.page and query.page.edge):
+            return await self._evaluate(query, context)
+        spec, more = (
+            query.spec.from_time(query.page.edge.timestamp_ns),
+            SKIPPED_EXPECTED,
+        )
+        query = replace(
+            query, is_too_old=query.is_too_old or spec.start_ns >= spec.end_ns
+        )
+        while True:  # twice at most, unless entries of that timestamp keep arriving
+            wider = replace(query, spec=replace(spec, limit=spec.limit + more))
+            result, outcomes, plan = await self._evaluate_part(wider, context, None)
+            assert result is not None
+            assert isinstance(plan, LogPlan)
+            skipped = plan.leaf.evaluator.rows_skipped
+            if skipped <= more or _rows_of(result.data) == spec.limit:
+                return result, outcomes, plan
+            more = skipped + SKIPPED_EXPECTED
 
     def _refresh_of(
         self, query: "_Query", context: QueryContext
@@ -471,7 +532,7 @@ class Querier:
 
     async def _evaluate_part(
         self, query: "_Query", context: QueryContext, refresh: Refresh[Any] | None
-    ) -> tuple[Result | None, Sequence[LeafOutcome]]:
+    ) -> tuple[Result | None, Sequence[LeafOutcome], Plan]:
         """Scan the leaves concurrently; the result is that of `Refresh.finish`."""
         while True:  # see `Refresh.accepts`
             plan, leaves = self._plan(query, context.tenant, refresh)
@@ -489,7 +550,7 @@ class Querier:
         scan = partial(self._scan, context, then=then)
         outcomes = await all_of([*map(scan, leaves, found)])
         if results:
-            return results[0], outcomes
+            return results[0], outcomes, plan
         is_small = (
             query.spec.instant and context.memory.taken <= INLINE_FINISH_BYTES_MAX
         )
@@ -500,7 +561,7 @@ class Querier:
             finish()
         else:
             await self.executor.call(finish)
-        return results[0], outcomes
+        return results[0], outcomes, plan
 
     def _plan(
         self, query: "_Query", tenant: str, refresh: Refresh[Any] | None
@@ -513,6 +574,8 @@ class Querier:
         plan = spec.plan(expr, series_max=series_max, truncates=truncates)
         if query.shared and isinstance(plan, MetricPlan):
             plan = query.shared.with_known(plan)
+        if query.page and isinstance(plan, LogPlan):
+            plan = replace(plan, page=query.page)
         known = plan.known if isinstance(plan, MetricPlan) else {}
         planned: Sequence[Leaf[Evaluator[Any]]] = plan.leaves
         return plan, [
@@ -534,7 +597,7 @@ class _Query:
 
     Attributes:
         is_too_old: whether its whole time range is beyond the lookback limit.
-        shared: see `InstantRequest`.
+        shared, page: see `InstantRequest` and `RangeRequest`.
     """
 
     spec: QuerySpec
@@ -542,6 +605,7 @@ class _Query:
     tags: Mapping[str, str]
     is_too_old: bool
     shared: SharedRanges | None = None
+    page: Page | None = None
 
 
 def _cost_of(outcomes: Sequence[LeafOutcome]) -> QueryCost:

@@ -25,8 +25,8 @@ class Columns:
             as long as the batch is.
         search: finds lines that a reader may skip; skipping is optional. The
             planner compiles it from `Scan.prefilter`.
-        limit: if positive, a reader need only return this many rows: the newest if
-            `newest_first`, otherwise the oldest.
+        limit: if positive, a reader need only return this many rows and their ties:
+            the newest if `newest_first`, otherwise the oldest.
     """
 
     line: bool = True

@@ -95,7 +95,12 @@ def encode_batches(
         case Scalar():
             seconds = seconds_of(np.array([data.timestamp_ns]))[0]
             yield encode_json([seconds, text_of(data.value)])[1:-1]
-    end = b'],"stats":%b}' % encode_json(stats)
+    end = b"]"
+    if isinstance(data, Streams) and data.ids is not None:
+        end += b',"ids":' + encode_json(data.ids)
+    if isinstance(data, Streams) and data.next_id is not None:
+        end += b',"next":' + encode_json(data.next_id)
+    end += b',"stats":%b}' % encode_json(stats)
     if warnings:
         end += b',"warnings":' + encode_json(list(warnings))
     yield end + (b"}\n" if isinstance(data, Streams) else b"}")

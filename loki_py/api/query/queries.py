@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import Annotated
+from typing import Annotated, Literal
 
 from fastapi import APIRouter, Depends, Query
 
@@ -29,6 +29,7 @@ from loki_py.api.query.legacy import encode_legacy_result, query_with_regexp
 from loki_py.api.query.stats import QUERY_RESPONSE, stats_of
 from loki_py.api.route import GET_POST, FrequentRoute
 from loki_py.errors import RequestRejected, ValidationFailed
+from loki_py.logql.exec.entry_ids import Page, parse_entry_id
 from loki_py.logql.parser import parse_syntax
 from loki_py.logql.printer import pretty
 from loki_py.model.batch import total_bytes_of
@@ -102,10 +103,32 @@ def check_accepted(request: LokiRequest) -> None:
     responses=QUERY_RESPONSE,
 )
 async def query_range(
-    request: LokiRequest, tenant: Tenants, queries: Queries, params: RangeParams
+    request: LokiRequest,
+    tenant: Tenants,
+    queries: Queries,
+    params: RangeParams,
+    ids: Annotated[
+        Literal["", "next", "all"],
+        Query(
+            description="Only for log queries: return `next`, the id after which the"
+            " next page begins; with `all`, also the `ids` of all entries."
+        ),
+    ] = "",
+    after: Annotated[
+        str, Query(description="The id of the entry after which the result begins.")
+    ] = "",
+    at: Annotated[
+        str, Query(description="The id of the entry with which the result begins.")
+    ] = "",
 ) -> EncodedResponse:
     """Lines, or the points of a metric query, in a time range."""
     check_accepted(request)
+    if at and after:
+        raise ValidationFailed("at and after cannot be combined")
+    if ids or at or after:
+        edge = parse_entry_id(at or after) if at or after else None
+        page = Page(params.limit, edge, includes_edge=bool(at), names_all=ids == "all")
+        params = replace(params, page=page)
     return await _response_of(request, await queries.query_range(tenant, params))
 
 

@@ -261,6 +261,8 @@ _RESPONSE_SCHEMA = _object_of(
             {
                 "resultType": {"enum": ["streams", "matrix", "vector", "scalar"]},
                 "result": {"type": "array"},
+                "ids": {"type": "array", "items": {"type": "string"}},
+                "next": {"type": "string"},
                 "stats": _object_of(
                     {
                         "skipped": _SKIPPED_SCHEMA,

@@ -4,7 +4,7 @@ import sys
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from functools import partial
-from itertools import islice
+from itertools import islice, repeat
 from typing import Annotated
 
 import typer
@@ -79,7 +79,7 @@ def print_with_context(
     except WrongKind:
         raise typer.BadParameter("-A, -B and -C need a log query") from None
     for match in matches:
-        stored, context = _context_of(client, match, *around.counts)
+        stored, context = _context_of(client, match, request.batch, *around.counts)
         group = last.get(stored.labels, {})
         if not any(row in group for row in context):
             group = last[stored.labels] = {}
@@ -104,20 +104,21 @@ def _marked(style: EntryStyle, text: str, match: Row | None) -> str:
 
 
 def _context_of(
-    client: Connections, match: Row, before: int, after: int
+    client: Connections, match: Row, size: int, before: int, after: int
 ) -> tuple[Row, list[Row]]:
     """Look up a match as it is stored, and the entries around it.
 
     Return the stored entry, and a list of that entry and its context, oldest first.
+
+    Args:
+        size: the most entries of one request.
     """
     selector, at_ns = print_labels(match.labels), match.timestamp_ns
-    instant = Page(at_ns, at_ns + 1, LINES_MAX, forward=True)
+    instant = Page(at_ns, at_ns + 1, size, forward=True)
     tied = list(_rows(client, selector, instant)) if match.labels else []
     if not tied:
         return match, [match]
-    # Take the closest entry, not an equal one: the query may have changed the line, or
-    # dropped some of the stream's labels.
-    stored = min(tied, key=lambda r: (r.line != match.line, r.labels != match.labels))
+    stored = min(tied, key=partial(_distance, match))
     tied = [row for row in tied if row.labels == stored.labels]
     position = tied.index(stored)
 
@@ -129,8 +130,12 @@ def _context_of(
         own = (row for row in rows if row.labels == stored.labels)
         return [*known, *islice(own, count - len(known))]
 
-    earlier = Page(at_ns - RANGE_NS, at_ns, max(before, PAGE_MIN), forward=False)
-    later = Page(at_ns + 1, at_ns + 1 + RANGE_NS, max(after, PAGE_MIN), forward=True)
+    earlier = Page(
+        at_ns - RANGE_NS, at_ns, min(max(before, PAGE_MIN), size), forward=False
+    )
+    later = Page(
+        at_ns + 1, at_ns + 1 + RANGE_NS, min(max(after, PAGE_MIN), size), forward=True
+    )
     return stored, [
         *reversed(extended(tied[:position][::-1], before, earlier)),
         stored,
@@ -138,13 +143,25 @@ def _context_of(
     ]
 
 
+def _distance(match: Row, stored: Row) -> tuple[bool, ...]:
+    """Compare by id; Loki has none, and a query may change the line and the labels."""
+    return (
+        stored.id != match.id,
+        stored.line != match.line,
+        stored.labels != match.labels,
+    )
+
+
 def _rows(
     client: Connections, query: str, page: Page, limit: int | None = None
 ) -> Iterator[Row]:
     """Yield a query's entries with stream labels, but no metadata or parsed labels."""
+    page = replace(page, ids="all")
     for found in pages(partial(fetch_page, client, query), page, entries_max=limit):
         for warning in found.warnings:
             say(f"warning: {warning}")
         streams = [tuple(sorted(labels.items())) for labels in found.streams]
         labels = (streams[stream] for stream in found.stream)
-        yield from map(Row, found.timestamp_ns, labels, found.lines)
+        yield from map(
+            Row, found.timestamp_ns, labels, found.lines, found.ids or repeat("")
+        )

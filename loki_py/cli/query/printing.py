@@ -24,6 +24,7 @@ class Row:
     timestamp_ns: int
     labels: Labels
     line: str
+    id: str = ""
 
 
 def rows_of(found: Rows) -> list[Row]:

@@ -13,6 +13,7 @@ import pyarrow.compute as pc
 
 from loki_py.base.encoding import string_views as views
 from loki_py.logql import ast
+from loki_py.logql.exec.entry_ids import Page, ids_of
 from loki_py.logql.exec.frame import Frame, Mask, Rows
 from loki_py.logql.exec.label_keys import (
     Hashes,
@@ -104,6 +105,11 @@ class LogEvaluator:
     Each batch is filtered with only the labels that the filters read. The whole
     pipeline runs at the end, on the returned rows only, and without the line filters
     that the stored lines have already passed.
+
+    Attributes:
+        rows_skipped: how many rows preceded the page that was last finished.
+        tied_ns: the last timestamp of that page, if it is full and a stream has several
+            rows at that time.
     """
 
     def __init__(
@@ -127,7 +133,8 @@ class LogEvaluator:
         self._held_rows = 0
         self._held_bytes = self._line_bytes = 0
         self._cutoff_ns: int | None = None
-        self.rows_matched = 0
+        self.rows_matched = self.rows_skipped = 0
+        self.tied_ns: int | None = None
         self.keeps_all = self._filtering.is_empty
         self.by_line = self._filtering.by_line
         self.shortcuts: Shortcuts[LogPartial] = Shortcuts()
@@ -214,12 +221,20 @@ class LogEvaluator:
             self._held = [self._rows]
         return self._rows
 
-    def finish(self) -> Streams:
+    def replace_rows_at(self, timestamp_ns: int, rows: EntryBatch) -> None:
+        held = self.rows()
+        self._held = [
+            *filter(len, [held.filter(held.timestamp_ns != timestamp_ns), rows])
+        ]
+        self._held_rows = sum(map(len, self._held))
+
+    def finish(self, page: Page | None = None) -> Streams:
         # One batch, because each pipeline run has a fixed cost.
         if not len(batch := self.rows()):
             none = _NO_ROWS.timestamp_ns
             categories = categories_of((), none) if self._categorize else None
-            return Streams([], np.zeros(1, np.int64), none, _NO_ROWS.line, categories)
+            found = Streams([], np.zeros(1, np.int64), none, _NO_ROWS.line, categories)
+            return _named(found, page, batch, none, none) if page else found
         table = StreamTable(batch.streams)
         table.names()  # the result needs them, and no absent label is then looked up
         frames, label_sets, categorized = [], [], []
@@ -230,7 +245,8 @@ class LogEvaluator:
         rows_max = _FRAME_ROWS_MAX
         if self._whole.extracts_all:
             rows_max = min(rows_max, parsed_rows_of(batch))
-        for _, frame in in_portions(batch, run, rows_max=rows_max):
+        for start, frame in in_portions(batch, run, rows_max=rows_max):
+            frame.row = frame.row + start
             budget.add(frame.output_bytes_except())
             labels_bytes += frame.count_labels()
             check_labels(labels_bytes, lines=budget.lines)
@@ -239,7 +255,7 @@ class LogEvaluator:
                 categorized.append(categorized_labels(frame))
             frame.drop_labels()
             frames.append(frame)
-        return self._streams_of(frames, label_sets, categorized, batch)
+        return self._streams_of(frames, label_sets, categorized, batch, page)
 
     def _streams_of(
         self,
@@ -247,10 +263,15 @@ class LogEvaluator:
         label_sets: Sequence[LabelSets],
         categorized: Sequence[tuple[LabelSets, LabelSets]],
         batch: EntryBatch,
+        page: Page | None,
     ) -> Streams:
         labels, index = _merged(label_sets)
         times = joined_arrays([frame.timestamp_ns for frame in frames])
-        order = self._query_order(frames, times, labels, index)
+        stored = joined_arrays([frame.row for frame in frames])
+        order = self._query_order(frames, times, labels, index, is_total=bool(page))
+        if page:
+            self.rows_skipped = page.skipped_count(batch, stored[order])
+        order = unspaced = order[self.rows_skipped :][: (page or self).limit]
         if self._interval_ns:
             order = _spaced(order, times, self._interval_ns)
         rank = index[order]
@@ -260,7 +281,7 @@ class LogEvaluator:
         ]
         counts = np.bincount(rank)
         used = counts.nonzero()[0]
-        return Streams(
+        found = Streams(
             labels=labels.take(used),
             offsets=np.concatenate(([0], counts[used].cumsum())),
             timestamp_ns=times[grouped],
@@ -269,6 +290,14 @@ class LogEvaluator:
             if self._categorize
             else None,
         )
+        if page is None:
+            return found
+        if len(unspaced) == page.limit:
+            last_ns = int(times[unspaced[-1]])
+            streams = batch.stream[batch.timestamp_ns == last_ns]
+            kinds = np.unique(frames[0].table.fingerprints(streams))
+            self.tied_ns = last_ns if len(kinds) < len(streams) else None
+        return _named(found, page, batch, stored[grouped], stored[unspaced])
 
     def _query_order(
         self,
@@ -276,13 +305,15 @@ class LogEvaluator:
         times: Rows,
         labels: Sequence[Labels],
         index: Rows,
+        *,
+        is_total: bool,
     ) -> Rows:
-        """Return the first rows, up to the limit, in Loki's order.
+        """Return the rows in Loki's order.
 
         Rows are sorted by time, then by ascending stream hash (in both query
         directions), then by the text of the labels, then by arrival (latest first in a
         backward query). Rows with equal timestamps may be ordered differently if that
-        makes no difference to the response.
+        makes no difference to the response, unless the order `is_total`.
 
         Args:
             times: the timestamps of all rows of the frames.
@@ -295,10 +326,10 @@ class LogEvaluator:
         ordered = when[order]
         same_time = ordered[1:] == ordered[:-1]
         if not same_time.any():
-            return order[:limit]
+            return order
         arrival = np.arange(len(times)) * (1 if self._forward else -1)
         order = np.lexsort((arrival, index, when))
-        tied = np.zeros(len(times), np.bool_)
+        tied = np.full(len(times), is_total)
         # Rows of one stream with the same labels are ordered by arrival alone.
         stream = joined_arrays([frame.stream for frame in frames])
         kind = stream.astype(np.int64) * len(labels) + index
@@ -316,7 +347,7 @@ class LogEvaluator:
         if tied.any():
             streams, texts = _tie_breakers(frames[0].table, stream, labels, index, tied)
             order = np.lexsort((arrival, texts, streams, when))
-        return order[:limit]
+        return order
 
     def _within_cutoff(self, batch: EntryBatch) -> EntryBatch:
         cutoff_ns = self._cutoff_ns
@@ -368,6 +399,15 @@ def surviving(pipeline: Pipeline, batch: EntryBatch, table: StreamTable) -> Rows
     found = in_portions(batch, lambda part: pipeline.run(part, table).row)
     rows = [row + start if start else row for start, row in found]
     return rows[0] if len(rows) == 1 else np.concatenate(rows)
+
+
+def _named(
+    found: Streams, page: Page, batch: EntryBatch, shown: Rows, ordered: Rows
+) -> Streams:
+    """Add ids, given the result's rows of the batch as shown and in query order."""
+    last = ids_of(batch.take(ordered[-1:])) if len(ordered) == page.limit else [""]
+    ids = ids_of(batch.take(shown)) if page.names_all else None
+    return replace(found, ids=ids, next_id=last[0])
 
 
 def _lines_of(
