@@ -50,6 +50,7 @@ MAY_DO_IO = {
     "__main__", "api", "app", "backup", "cli", "client", "datadir", "storage",
     "workers",
     "analysis.insights.service", "analysis.patterns.querier", "analysis.saved_views",
+    "analysis.patterns.counting",
     "analysis.scans", "analysis.usage",
     "base.runtime", "base.system",
     "cluster.loads.exchange", "cluster.proofs", "cluster.replicas",

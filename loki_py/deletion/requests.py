@@ -108,6 +108,12 @@ def deleting_query(text: str) -> ast.LogQuery:
             "a string in backquotes has a carriage return; in a delete request, write "
             "it as \\r in double quotes"
         )
+    filters = (s.filter for s in query.stages if isinstance(s, ast.LabelFilterStage))
+    if any(map(ast.patterns_in, filters)):
+        raise ValidationFailed(
+            "a delete request cannot use pattern(), because a later release may find "
+            "other lines with it; use a line filter"
+        )
     if (meant := as_in_loki(query)) != query:
         raise ValidationFailed(
             "a filter has an empty expression or alternative, which a query ignores; "

@@ -180,6 +180,15 @@ class IpFilter:
 
 
 @dataclass(frozen=True, slots=True)
+class PatternFilter:
+    """`__line__=pattern("order <#> paid")`; one of the patterns must match."""
+
+    name: str
+    patterns: tuple[str, ...]
+    is_negative: bool = False
+
+
+@dataclass(frozen=True, slots=True)
 class AndFilter:
     """Two filters that must both pass, joined by `and`, a comma or just a space."""
 
@@ -201,9 +210,16 @@ LabelFilter: TypeAlias = (
     | DurationFilter
     | BytesFilter
     | IpFilter
+    | PatternFilter
     | AndFilter
     | OrFilter
 )
+
+
+def patterns_in(tree: LabelFilter) -> list[PatternFilter]:
+    if isinstance(tree, AndFilter | OrFilter):
+        return patterns_in(tree.left) + patterns_in(tree.right)
+    return [tree] if isinstance(tree, PatternFilter) else []
 
 
 @dataclass(frozen=True, slots=True)

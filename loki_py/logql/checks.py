@@ -16,6 +16,7 @@ from loki_py.logql.ast import (
     VectorFunction,
 )
 from loki_py.logql.literals import TextInvalid, parse_float
+from loki_py.logql.messages.templates import parse_template
 from loki_py.logql.patterns import (
     parse_ip_pattern,
     parse_key,
@@ -191,6 +192,9 @@ def _check_line_term(op: str, term: ast.LineTerm) -> None:
 def _check_label_filter(tree: ast.LabelFilter) -> None:
     if isinstance(tree, ast.IpFilter):
         parse_ip_pattern(tree.pattern)
+    elif isinstance(tree, ast.PatternFilter):
+        for text in tree.patterns:
+            parse_template(text)
     elif isinstance(tree, ast.AndFilter | ast.OrFilter):
         _check_label_filter(tree.left)
         _check_label_filter(tree.right)

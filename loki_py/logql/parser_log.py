@@ -116,6 +116,11 @@ def _primary(cursor: Cursor) -> ast.LabelFilter:
         return ast.StringFilter(Matcher(name, MATCH_TYPES[op], value))
     if op in MATCH_TYPES and cursor.take_if("ip"):
         return ast.IpFilter(name, cursor.argument(STRING), is_negative=op == "!=")
+    if op in MATCH_TYPES and cursor.take_if("pattern"):
+        cursor.expect("(")
+        patterns = cursor.listed(lambda at: at.expect_text(STRING))
+        cursor.expect(")", ",")
+        return ast.PatternFilter(name, patterns, is_negative=op == "!=")
     if cursor.kind == DURATION:
         return ast.DurationFilter(name, _COMPARE_OPS[op], int(cursor.take().value))
     if cursor.kind == BYTES:
@@ -254,4 +259,6 @@ def _unwrap(cursor: Cursor) -> ast.Unwrap:
     filters: list[ast.LabelFilter] = []
     while cursor.take_if("|"):
         filters.append(parse_label_filter(cursor))
+        if ast.patterns_in(filters[-1]):
+            raise QueryInvalid("parse error : pattern() must come before unwrap")
     return ast.Unwrap(label, conversion, tuple(filters))

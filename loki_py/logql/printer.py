@@ -137,6 +137,9 @@ def print_label_filter(tree: ast.LabelFilter) -> str:
         case ast.IpFilter():
             op = "!=" if tree.is_negative else "="
             return f"{tree.name}{op}ip({quote(tree.pattern)})"
+        case ast.PatternFilter():
+            op = "!=" if tree.is_negative else "="
+            return f"{tree.name}{op}pattern({', '.join(map(quote, tree.patterns))})"
         case ast.AndFilter() | ast.OrFilter():
             left, right = print_label_filter(tree.left), print_label_filter(tree.right)
             return (

@@ -215,7 +215,7 @@ def test_suggested_filters_match_lines_with_special_characters(api):
 
     assert (len(patterns), len(values)) == (10, 5)
     for each in (*patterns, *values):
-        assert count(api, f"{ALL} {each['filter']}") >= 1, each
+        assert count(api, f"{ALL} {each['filter']}") == each["lines"], each
 
 
 def test_times_counters_and_identifiers_are_not_reported_as_changes(api):

@@ -12,7 +12,6 @@ from typing import Literal
 import numpy as np
 
 from loki_py.analysis.insights.conditions import Condition
-from loki_py.analysis.insights.error_texts import is_error_field
 from loki_py.analysis.insights.evidence import (
     BASELINE,
     GROWTH_MIN,
@@ -25,6 +24,7 @@ from loki_py.analysis.insights.features import Features
 from loki_py.analysis.insights.reservoir import SERVICE
 from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.logql.exec.frame import Mask, Rows, true_in
+from loki_py.logql.messages.keys import is_error_field
 from loki_py.model.levels import DETECTED_LEVEL, ERROR_LEVELS
 from loki_py.model.results import Floats
 

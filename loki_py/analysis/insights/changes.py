@@ -127,7 +127,7 @@ class _Report:
     def described(self, finding: Finding) -> dict[str, Any]:
         change = finding.cause
         (first, *within), rows = change.conditions, change.rows
-        if self._features.is_exception(first):
+        if first.is_exception:
             rows = self._with_exception(rows)  # the lines that the filter finds
         is_baseline = self._is_baseline[rows]
         counts = np.bincount(is_baseline, self._weight[rows], 2)

@@ -15,7 +15,6 @@ import numpy as np
 import polars as pl
 
 from loki_py.analysis.insights.features import Features
-from loki_py.analysis.insights.patterns import intervals_of
 from loki_py.analysis.insights.sample import Sample
 from loki_py.logql.exec.frame import Mask, Rows, true_in
 from loki_py.model.results import Floats
@@ -78,8 +77,8 @@ class Evidence:
         lines = features.lines
         # The time before a store's first line would look like variance.
         first_ns = int(baseline.lines["timestamp_ns"].to_numpy().min())
-        now = intervals_of(selection.lines, selection.start_ns, selection.end_ns)
-        before = intervals_of(baseline.lines, first_ns, baseline.end_ns)
+        now = _intervals_of(selection.lines, selection.start_ns, selection.end_ns)
+        before = _intervals_of(baseline.lines, first_ns, baseline.end_ns)
         self._slice = np.concatenate([now, before + INTERVALS])
         selection_ns = selection.end_ns - selection.start_ns
         self._time_ratio = selection_ns / (baseline.end_ns - baseline.start_ns)
@@ -243,3 +242,10 @@ def _sums(cell: Rows, weight: Floats, *shape: int) -> Floats:
 def _divided(dividend: Floats, divisor: Floats) -> Floats:
     """Divide; the result is 0 where the divisor is."""
     return np.asarray(dividend / np.where(divisor > 0, divisor, np.inf))
+
+
+def _intervals_of(lines: pl.DataFrame, start_ns: int, end_ns: int) -> Rows:
+    """Return in which of a range's `INTERVALS` each line is."""
+    after_ns = lines["timestamp_ns"].to_numpy().astype(np.float64) - start_ns
+    interval = after_ns * INTERVALS / max(end_ns - start_ns, 1)
+    return interval.astype(np.int64).clip(0, INTERVALS - 1)

@@ -11,19 +11,20 @@ import numpy as np
 import polars as pl
 
 from loki_py.analysis.insights.conditions import Condition, Operator
-from loki_py.analysis.insights.error_texts import ErrorPatterns, error_patterns_of
 from loki_py.analysis.insights.fields import (
     VALUE_CHARS_MAX,
     SampledField,
     commonest_fields,
 )
+from loki_py.analysis.insights.key_patterns import KeyPatterns, key_patterns_of
 from loki_py.analysis.insights.numbers import RISES_WITH_TIME, Outliers, outliers_of
 from loki_py.analysis.insights.sample import Sample
 from loki_py.analysis.insights.tracebacks import tracebacks_in
-from loki_py.analysis.patterns.messages import masked, messages_of
-from loki_py.analysis.patterns.templates import templates_of
+from loki_py.analysis.patterns.grouping import templates_of
 from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.logql.exec.frame import Mask, Rows, true_in
+from loki_py.logql.messages.keys import ERROR_MARK
+from loki_py.logql.messages.masking import masked, messages_of
 from loki_py.model.levels import ERROR_LEVELS
 
 FIELDS_MAX = 300
@@ -49,7 +50,7 @@ class Features:
 
     Attributes:
         lines: those of the selection, then those of the baseline, with the additional
-            columns `is_baseline`, `message`, `template`, `error` (its key in
+            columns `is_baseline`, `message`, `template`, `error` (its template in
             `errors`) and those of `tracebacks_in`.
         table: `name`, `operator` and `operand` of each value and pattern.
         outliers: the features of numbers, which are numbered after those of `table`.
@@ -62,8 +63,7 @@ class Features:
     feature: Rows
     row: Rows
     fields: Mapping[str, SampledField]
-    errors: ErrorPatterns
-    exceptions: frozenset[str]
+    errors: KeyPatterns
 
     def __len__(self) -> int:
         return len(self.table) + len(self.outliers)
@@ -72,13 +72,11 @@ class Features:
         if feature >= len(self.table):
             return self.outliers[feature - len(self.table)].conditions
         name, operator, operand = self.table.row(feature)
-        if not name:
+        if not name and ERROR_MARK in operand:
             return (self.errors.condition_of(operand),)
+        if not name:
+            return (Condition(name, operator, operand),)
         return (Condition(name, operator, operand, self.fields[name].parsers),)
-
-    def is_exception(self, condition: Condition) -> bool:
-        """Return whether a condition is the pattern of a traceback's exception."""
-        return not condition.name and condition.operand in self.exceptions
 
     def rows_with(self, feature: int) -> Rows:
         start, end = np.searchsorted(self.feature, [feature, feature + 1])
@@ -99,11 +97,10 @@ def features_of(selection: Sample, baseline: Sample) -> Features:
     lines, patterns = _with_patterns(lines)
     cells = pl.concat([selection.cells, baseline.cells.with_columns(shifted)])
     cells = cells.hstack(lines["is_baseline", "timestamp_ns"][cells["row"]])
-    errors = error_patterns_of(lines, cells)
+    errors = key_patterns_of(lines["key"], lines["weight"])
     # A traceback is already named after its exception.
-    lines = lines.with_columns(
-        error=pl.when(pl.col("exception").is_null()).then(errors.keys)
-    )
+    has_error = pl.col("exception").is_null() & pl.col("key").str.contains(ERROR_MARK)
+    lines = lines.with_columns(error=pl.when(has_error).then(errors.templates))
     patterns = patterns.vstack(lines.select("row", template="error").drop_nulls())
     fields, pairs = {}, [_pairs("", "|>", patterns["template"], patterns["row"])]
     for field in commonest_fields(
@@ -122,8 +119,7 @@ def features_of(selection: Sample, baseline: Sample) -> Features:
     sizes = np.array([*grouped["row"].list.len(), *map(len, more)], np.int64)
     feature = np.repeat(np.arange(len(sizes)), sizes)
     row = np.concatenate([grouped["row"].explode().to_numpy(), *more])
-    table, exceptions = grouped.select(keys), frozenset(lines["exception"].drop_nulls())
-    return Features(lines, table, outliers, feature, row, fields, errors, exceptions)
+    return Features(lines, grouped.select(keys), outliers, feature, row, fields, errors)
 
 
 def _with_patterns(lines: pl.DataFrame) -> tuple[pl.DataFrame, pl.DataFrame]:

@@ -18,6 +18,7 @@ from loki_py.analysis.insights.candidates import Change
 from loki_py.analysis.insights.features import Features
 from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.logql.exec.frame import Mask, Rows, true_in
+from loki_py.logql.messages.keys import is_error_field
 from loki_py.model.results import Floats
 
 EXPLAINED_MIN = 0.5
@@ -127,7 +128,7 @@ class Grouping:
 
     def _telling_of(self, change: Change) -> _Telling:
         first, is_new = change.conditions[0], self._is_unseen(change)
-        if self._features.is_exception(first):
+        if first.is_exception:
             return _Telling.EXCEPTION
         if first.error:
             return _Telling.NEW_ERROR_TEXT if is_new else _Telling.ERROR_TEXT
@@ -245,6 +246,6 @@ def _is_error_message(change: Change) -> bool:
 def _repeats(change: Change, cause: Change) -> bool:
     """Return whether a change is only the message or the error of a cause's pattern."""
     own, pattern = change.conditions[0], cause.conditions[0]
-    if pattern.error and own.name in {"", pattern.error.name}:
+    if pattern.error and (not own.name or is_error_field(own.name)):
         return True
     return not pattern.name and not own.error and own.operand == pattern.operand

@@ -13,11 +13,16 @@ from http import HTTPStatus
 import numpy as np
 import polars as pl
 
-from loki_py.analysis.insights.conditions import Condition, Operator, message_regex
+from loki_py.analysis.insights.conditions import Condition, Operator, raw_string
 from loki_py.analysis.insights.fields import SampledField, quantiles_of
+from loki_py.analysis.insights.message_numbers import (
+    NUMBER,
+    number_regex_of,
+    numbers_in,
+    title_of,
+)
 from loki_py.analysis.insights.reservoir import SERVICE
 from loki_py.analysis.insights.sample import with_numbers
-from loki_py.analysis.patterns.templates import NUMBER, numbers_in, with_number_marked
 from loki_py.logql.exec.frame import Rows
 
 HIGH_QUANTILES = [0.9, 0.99]
@@ -74,9 +79,9 @@ def outliers_of(
     words = with_numbers(numbers_in(lines["message"])).drop_nulls("number")
     words = words.hstack(lines["template", "is_baseline", "timestamp_ns"][words["row"]])
     for (template, word), test, *rows in _jumps(words, "template", "word"):
-        marked, title = with_number_marked(template, int(word))
-        parsers = (f"regexp {message_regex(marked)}",)
-        yield Outliers((Condition(NUMBER, *test, parsers, title),), *rows)
+        parser = f"regexp {raw_string(number_regex_of(template, int(word)))}"
+        title = title_of(template, int(word))
+        yield Outliers((Condition(NUMBER, *test, (parser,), title, template),), *rows)
 
 
 def _high(field: SampledField) -> Iterator[Outliers]:

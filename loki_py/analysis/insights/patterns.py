@@ -1,4 +1,4 @@
-"""The most frequent patterns of a sample."""
+"""The most frequent patterns of a query's lines."""
 
 from typing import Any
 
@@ -6,84 +6,68 @@ import numpy as np
 import polars as pl
 
 from loki_py.analysis.insights.conditions import Condition, filter_of
-from loki_py.analysis.insights.error_texts import error_patterns_of
-from loki_py.analysis.insights.sample import Sample, example_of, services_by
-from loki_py.analysis.patterns.counts import NO_COUNTS, whole_counts
-from loki_py.analysis.patterns.messages import masked, messages_of
-from loki_py.analysis.patterns.templates import grouped
+from loki_py.analysis.insights.key_patterns import key_patterns_of
+from loki_py.analysis.insights.sample import services_by
+from loki_py.analysis.patterns.counts import Counts, whole_counts
 from loki_py.base.runtime.checkpoints import checkpoint
-from loki_py.logql.exec.frame import Rows
 from loki_py.querier.plan.sampling import INTERVALS
 
 
-def top_patterns(sample: Sample, *, patterns_max: int) -> list[dict[str, Any]]:
-    """Return the patterns with the most lines, in the API's format."""
-    messages = messages_of(sample.lines["line"])
-    counted = (sample.counts or NO_COUNTS).unframed
-    templates = grouped(pl.concat([masked(messages), counted["masked"]]))
-    lines = sample.lines.with_columns(
-        message=messages,
-        template=templates[: len(messages)],
-        step=intervals_of(sample.lines, sample.start_ns, sample.end_ns),
+def top_patterns(counts: Counts, *, patterns_max: int) -> dict[str, Any]:
+    """Return the patterns of counted keys with the most lines, in the API's format."""
+    weights = counts.lines.group_by("id").agg(pl.sum("weight"))
+    keys = counts.messages.join(weights, "id").sort(-pl.col("weight"), "text")
+    patterns = key_patterns_of(keys["text"], keys["weight"])
+    keys = keys.with_columns(template=patterns.templates)
+    totals = keys.group_by("template").agg(
+        pl.sum("weight"),
+        pl.col("example").drop_nulls().first(),
+        pl.min("first_ns"),
+        pl.max("last_ns"),
     )
-    errors = error_patterns_of(lines, sample.cells)
-    lines = lines.with_columns(error=errors.keys)
-    if sample.counts and sample.is_sampled:
-        counted = counted.select("id", template=templates[len(messages) :])
-        lines = _with_counts(lines, sample.counts.lines.join(counted, "id"))
-    lines = lines.with_columns(template=pl.coalesce("error", "template"))
-    sums = lines.group_by("template").agg(pl.sum("weight"))
-    top = sums.sort("weight", "template", descending=[True, False]).head(patterns_max)
-    shown = lines.join(top, "template", "semi", maintain_order="left")
-    lines_of = shown.partition_by("template", as_dict=True)
-    services = services_by(shown, pl.col("template"))
-    condition_of = errors.exclusive_condition_of
-    return [
-        _described(sample, condition_of(each), lines_of[each,], services[each])
-        for each in top["template"]
-    ]
+    top = totals.sort(-pl.col("weight"), "template").head(patterns_max)
+    shown = keys.join(top, "template", "semi").select("id", "template")
+    lines = counts.lines.join(shown, "id")
+    lines_of = lines.partition_by("template", as_dict=True)
+    services, total = services_by(lines, pl.col("template")), counts.total
+    return {
+        "lines": round(total),
+        "sampleLines": counts.rows_masked,
+        "sampled": not counts.is_exact,
+        "distinct": len(totals),
+        "patterns": [
+            {
+                **_described(
+                    patterns.condition_of(template), lines_of[template,], example
+                ),
+                "share": weight / total,
+                "services": services[template],
+                "firstSeen": str(first_ns),
+                "lastSeen": str(last_ns),
+            }
+            for template, weight, example, first_ns, last_ns in top.iter_rows()
+        ],
+    }
 
 
-def intervals_of(lines: pl.DataFrame, start_ns: int, end_ns: int) -> Rows:
-    """Return in which of a range's `INTERVALS` each line is."""
-    after_ns = lines["timestamp_ns"].to_numpy().astype(np.float64) - start_ns
-    interval = after_ns * INTERVALS / max(end_ns - start_ns, 1)
-    return interval.astype(np.int64).clip(0, INTERVALS - 1)
-
-
-def _with_counts(lines: pl.DataFrame, counts: pl.DataFrame) -> pl.DataFrame:
-    """Replace sampled lines by the counts of their templates.
-
-    Only the sample shows errors. So the lines of a template with errors are retained,
-    with weights that add up to its count.
-    """
-    weight = pl.col("weight")
-    totals = counts.group_by("template").agg(total=weight.sum())
-    lines = lines.join(totals, "template", "left", maintain_order="left")
-    is_needed = pl.col("error").is_not_null() | pl.col("total").is_null()
-    factor = (pl.col("total") / weight.sum().over("template")).fill_null(1)
-    retained = lines.filter(is_needed.any().over("template"))
-    examples = lines.group_by("template").agg(pl.first("line"))
-    counts = counts.join(retained, "template", "anti").join(
-        examples, "template", "left"
-    )
-    return pl.concat([retained.with_columns(weight * factor), counts], how="diagonal")
+def with_examples(counts: Counts, sample: Counts) -> Counts:
+    """Return the counts, with the examples that they lack and a sample has."""
+    examples = sample.messages.select("id", "example")
+    return counts._replace(messages=counts.messages.update(examples, "id"))
 
 
 def _described(
-    sample: Sample, condition: Condition, lines: pl.DataFrame, services: list[str]
+    condition: Condition, lines: pl.DataFrame, example: str | None
 ) -> dict[str, Any]:
     checkpoint()
-    weights = lines["weight"].to_numpy()
-    counts = whole_counts(np.bincount(lines["step"].to_numpy(), weights, INTERVALS))
+    steps, weights = lines["step"].to_numpy(), lines["weight"].to_numpy()
+    counts = whole_counts(np.bincount(steps, weights, INTERVALS))
     levels = lines["level"].unique()
     return {
         "pattern": condition.value,
         "lines": int(counts.sum()),
-        "share": float(weights.sum()) / sample.total,
         "level": levels[0] if len(levels) == 1 else "",
-        "services": services,
-        "example": example_of(lines["line"].fill_null(condition.value).to_frame()),
+        "example": condition.value if example is None else example,
         "counts": counts.tolist(),
         "filter": filter_of(condition),
         "exclude": filter_of(condition, negated=True),

@@ -11,14 +11,15 @@ from collections import Counter
 from dataclasses import dataclass, replace
 
 import numpy as np
+import polars as pl
 import pyarrow as pa
 
-from loki_py.analysis.insights.error_texts import rough_patterns_of
 from loki_py.analysis.insights.strata import Keys, leading, weights_of
 from loki_py.logql import ast
-from loki_py.logql.exec.frame import Mask, Rows
+from loki_py.logql.exec.frame import Mask, Rows, frame_of
 from loki_py.logql.exec.log_leaf import filtering, surviving, with_used_streams
 from loki_py.logql.exec.stream_table import StreamTable, StreamTables
+from loki_py.logql.messages.keys import keys_of
 from loki_py.model.batch import EntryBatch, joined
 from loki_py.model.levels import DETECTED_LEVEL, ERROR_LEVELS
 from loki_py.model.results import Floats, Labels
@@ -205,7 +206,9 @@ def _thinned(errors: EntryBatch, key: Keys, weight: Floats, count: int) -> Drawn
     """Choose `count` error lines, with a stratum for each message of each service."""
     if len(errors) == count:
         return Drawn(errors, weight, weight, is_error=True)
-    message = rough_patterns_of(errors).rank("dense").to_numpy()
+    table, lines = StreamTable(errors.streams), pl.Series(errors.line)
+    frame = frame_of(errors, table, metadata_wanted=None, rows=None, lines=lines)
+    message = keys_of(frame).rank("dense").to_numpy()
     names, service = _services_in(errors)
     pair = message.astype(np.int64) * len(names) + service
     stratum = np.unique(pair, return_inverse=True)[1]

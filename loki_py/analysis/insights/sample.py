@@ -12,10 +12,10 @@ import numpy as np
 import polars as pl
 
 from loki_py.analysis.insights.reservoir import SERVICE, Drawn
-from loki_py.analysis.patterns.counts import Counts
+from loki_py.analysis.patterns.counts import EXAMPLE_CHARS_MAX
 from loki_py.base.time_units import NS_PER_S
 from loki_py.logql import ast
-from loki_py.logql.exec.frame import Frame, Mask, true_in
+from loki_py.logql.exec.frame import Frame, constant, true_in
 from loki_py.logql.exec.portions import in_portions, parsed_rows_of
 from loki_py.logql.exec.series import stream_labels
 from loki_py.logql.exec.stream_table import StreamTable
@@ -28,6 +28,7 @@ from loki_py.logql.field_table import (
     parsed_by,
     parsed_fields,
 )
+from loki_py.logql.messages.keys import formats_of, keys_of
 from loki_py.logql.stages.conversions import durations_ns_of, sizes_of
 from loki_py.logql.stages.pipeline import Pipeline, hints_of
 from loki_py.logql.stages.stage import Wants
@@ -35,7 +36,6 @@ from loki_py.model.batch import EntryBatch, joined
 from loki_py.model.label_maps import map_of_labels
 from loki_py.model.levels import DETECTED_LEVEL
 
-EXAMPLE_CHARS_MAX = 2_000
 SERVICES_MAX = 5
 EXACT_MAX = 2.0**53
 """Numbers of this size or larger count as identifiers, as a float would round them."""
@@ -46,10 +46,6 @@ _WEIGHT_STEPS = 2**20
 """Weights are rounded to multiples of 1 / _WEIGHT_STEPS, so that their sums do not
 depend on the order of addition."""
 
-_IS_JSON = r"^\s*\{"
-_IS_LOGFMT = r'(?:^|\s)[\w.-]+=(?:"(?:[^"\\]|\\.)*"|\S*)\s+[\w.-]+='
-_QUOTED = r'="(?:[^"\\]|\\.)*"'
-_PAIR, _LISTED_PAIR = r"(?:^|\s)[\w.-]+=", r"[,;] [\w.-]+="
 _IS_DURATION = r"^(?:[0-9]+(?:\.[0-9]+)?(?:ns|us|µs|ms|s|m|h))+$"
 _IS_SIZE = r"^[0-9]+(?:\.[0-9]+)? ?(?:[kKMGT]i?)?B$"
 _DRAWN = {
@@ -59,7 +55,7 @@ _DRAWN = {
     "weight": pl.Float64,
     "pool_weight": pl.Float64,
 }
-_LINES = {"row": pl.Int64, "line": pl.String}
+_LINES = {"row": pl.Int64, "line": pl.String, "key": pl.String}
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,15 +63,14 @@ class Sample:
     """Sampled lines of a query in [start_ns, end_ns).
 
     Attributes:
-        lines: a row for each line: `row` (numbered from 0), `line`, `timestamp_ns`,
-            `stream` (a hash), `service`, `level`, and as in `Drawn`: `is_error`,
-            `weight`, `pool_weight`.
+        lines: a row for each line: `row` (numbered from 0), `line`, its `key` from
+            `keys_of`, `timestamp_ns`, `stream` (a hash), `service`, `level`, and as in
+            `Drawn`: `is_error`, `weight`, `pool_weight`.
         cells: a row for each field of each line: `row`, `name`, `value`, `source`,
             `parser` ("" if the query needs no extra parser for the field), `type`,
             `number` (null for text; in seconds or bytes if the value has a unit) and
             `weight`.
         shares: the fraction of entries that was read for other lines and for errors.
-        counts: of all lines, in INTERVALS steps; None if they were not counted.
     """
 
     start_ns: int
@@ -83,12 +78,11 @@ class Sample:
     lines: pl.DataFrame
     cells: pl.DataFrame
     shares: tuple[float, float]
-    counts: Counts | None = None
 
     @property
     def total(self) -> float:
         """The number of lines that the sample represents."""
-        return float((self.counts or self).lines["weight"].sum())
+        return float(self.lines["weight"].sum())
 
     @property
     def size_bytes(self) -> int:
@@ -106,12 +100,13 @@ def sample_of(
     start_ns: int,
     end_ns: int,
     shares: tuple[float, float],
-    counts: Counts | None = None,
+    has_keys: bool = True,
     reserve: Callable[[int], None] = lambda _: None,
 ) -> Sample:
     """Run the query's stages and the parsers on the drawn rows.
 
     Args:
+        has_keys: whether the column `key` is needed.
         reserve: gets the size that the sample will have, as that becomes known.
     """
     texts, cells = [pl.DataFrame(schema=_LINES)], [pl.DataFrame(schema=SCHEMA)]
@@ -122,13 +117,17 @@ def sample_of(
         table = StreamTable(batch.streams)
         size_bytes = 0
 
-        def parsed(part: EntryBatch) -> tuple[Frame, list[pl.DataFrame]]:
-            return (frame := whole.run(part, table)), [*_cells_of(frame)]
+        def parsed(part: EntryBatch) -> tuple[Frame, pl.Series, list[pl.DataFrame]]:
+            frame = whole.run(part, table)
+            keys = keys_of(frame) if has_keys else constant("", len(frame))
+            return frame, keys, [*_cells_of(frame)]
 
         rows_max = parsed_rows_of(batch)
-        for start, (frame, tables) in in_portions(batch, parsed, rows_max=rows_max):
+        for start, (frame, keys, tables) in in_portions(
+            batch, parsed, rows_max=rows_max
+        ):
             row = frame.row + start
-            texts.append(pl.DataFrame([row, frame.lines], _LINES, orient="col"))
+            texts.append(pl.DataFrame([row, frame.lines, keys], _LINES, orient="col"))
             own = pl.concat([cells[0], *tables])
             cells.append(own.with_columns(pl.col("row") + start))
             size_bytes += _size_bytes_of(texts[-1], own)
@@ -142,7 +141,7 @@ def sample_of(
         values = found.filter(name=name).select("row", pl.col("value").alias(column))
         lines = lines.join(values, "row", "left", maintain_order="left")
     found = with_numbers(found).with_columns(weight=lines["weight"][found["row"]])
-    return Sample(start_ns, end_ns, lines.fill_null(""), found, shares, counts)
+    return Sample(start_ns, end_ns, lines.fill_null(""), found, shares)
 
 
 def services_by(lines: pl.DataFrame, key: pl.Expr) -> dict[Any, list[str]]:
@@ -178,19 +177,9 @@ def _cells_of(frame: Frame) -> Iterator[pl.DataFrame]:
     pairs = map_of_labels(labels, index)
     row = frame.row.repeat(np.diff(pairs.offsets.to_numpy()))
     yield fields_table(row, pl.Series(pairs.keys), pl.Series(pairs.items), "label")
-    is_json = true_in(frame.lines.str.contains(_IS_JSON))
-    is_logfmt = true_in(frame.lines.str.contains(_IS_LOGFMT)) & ~is_json
-    is_logfmt[is_logfmt] = ~_is_prose(frame.lines.filter(is_logfmt))
-    for parser, fits in ((JSON, is_json), (LOGFMT, is_logfmt)):
+    for parser, fits in zip((JSON, LOGFMT), formats_of(frame.lines), strict=True):
         if fits.any():
             yield from parsed_fields(parsed_by(parser, frame, fits), parser)
-
-
-def _is_prose(lines: pl.Series) -> Mask:
-    """Return which lines separate their pairs by commas, as in `Seat(from=a, to=b)`."""
-    bare = lines.str.replace_all(_QUOTED, "=")
-    pairs, listed = map(bare.str.count_matches, (_PAIR, _LISTED_PAIR))
-    return true_in(2 * listed >= pairs)
 
 
 def with_numbers(cells: pl.DataFrame) -> pl.DataFrame:

@@ -6,17 +6,20 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
+from loki_py.analysis.insights.patterns import top_patterns, with_examples
 from loki_py.analysis.insights.reservoir import Reservoir
 from loki_py.analysis.insights.sample import Sample, sample_of
 from loki_py.analysis.insights.traces import TraceLine, id_fields, merged, trace_queries
-from loki_py.analysis.patterns.counts import Counts, Steps, is_countable
-from loki_py.analysis.patterns.querier import counted
+from loki_py.analysis.patterns.counting import EXACT_LINES_MAX, counted, sampled
+from loki_py.analysis.patterns.counts import NO_COUNTS, Counts, Steps
+from loki_py.analysis.patterns.texts import Keys
 from loki_py.analysis.scans import Scans
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.time_units import NS_PER_S
 from loki_py.config.limits import Overrides
 from loki_py.errors import QueryInvalid, RequestRejected
 from loki_py.logql import ast
+from loki_py.logql.exec.entry_ids import Page
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import plan_of
 from loki_py.model.levels import DETECTED_LEVEL, ERROR_LEVELS
@@ -33,15 +36,8 @@ ERRORS_BYTES_MAX = 16 << 30
 """If errors are few, a share of this size is searched for them. Rollups spare the
 row groups that have none."""
 
-COUNTED_FACTOR = 10
-"""Messages are counted if there are this many times as many lines as the sample takes.
-The sample then only gives examples and errors, so little more than its size is read."""
-
-COUNTED_ROWS_MAX = 1_000_000
-"""Counting more rows takes much longer than a sample, whose time has a bound."""
-
-COMMON_ERRORS_SHARE = 0.01
-"""With more errors, few row groups lack one, so a scan for them alone saves nothing."""
+SHAPED_ROWS_MAX = 1_000_000
+"""Patterns of more rows are estimated. Counting all their shapes would take longer."""
 
 BASELINE_FACTOR = 4
 """The default baseline is this many times as long as the selection."""
@@ -57,8 +53,8 @@ class SampleRequest:
     """A request for at most `size` lines of a log query in [start_ns, end_ns).
 
     Attributes:
-        counts_errors: whether to search for errors outside the sampled share, too.
-        counts_messages: whether the sample should have `counts`, where that pays.
+        counts_errors: whether to find the texts of errors, and to search for errors
+            outside the sampled share.
     """
 
     query: str
@@ -67,7 +63,6 @@ class SampleRequest:
     size: int
     tags: Mapping[str, str] = field(default_factory=dict)
     counts_errors: bool = False
-    counts_messages: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,6 +106,20 @@ class InsightQuerier:
             insight, _, _ = await self.querier.run(tenant, attempt)
         return replace(insight, warnings=list(scans.warnings))
 
+    async def patterns(
+        self, tenant: str, request: SampleRequest, *, patterns_max: int
+    ) -> tuple[dict[str, Any], list[str]]:
+        """Return the result of `top_patterns`, and warnings.
+
+        Raises: RequestRejected, Unavailable.
+        """
+        scans = Scans(self.querier, tenant)
+        query, scan = self._checked(tenant, request)
+        async with self.querier.deadline(tenant):
+            counts = await _keys_in(scans, request, query, scan) if scan else NO_COUNTS
+            rank = partial(top_patterns, counts, patterns_max=patterns_max)
+            return await self.executor.call(rank, tenant=tenant), list(scans.warnings)
+
     async def trace(
         self, tenant: str, request: SampleRequest, trace_id: str, *, lines_max: int
     ) -> tuple[list[TraceLine], list[str]]:
@@ -123,9 +132,8 @@ class InsightQuerier:
         allowed = self.overrides.limits_of(tenant).query_entries_max
         limit = min(lines_max, allowed or lines_max)
         search = RangeRequest("", request.start_ns, request.end_ns, NS_PER_S, limit)
-        search = replace(
-            search, newest_first=False, categorized=True, tags=request.tags
-        )
+        search = replace(search, newest_first=False, categorized=True)
+        search = replace(search, tags=request.tags, page=Page(limit, names_all=True))
         results, warnings = [], list[str]()
         async with self.querier.deadline(tenant):
             fields = await self.compute(tenant, analysis, request)
@@ -168,9 +176,8 @@ class InsightQuerier:
         """Read the rows of a sample, and return the function that parses them."""
         query, scan = self._checked(scans.tenant, request)
         reservoir = Reservoir(query, request.size)
-        counts = None
         if scan is not None:
-            reservoir, counts = await _filled(scans, request, query, scan)
+            reservoir = await _filled(scans, request, query, scan)
         drawn = await self.executor.call(reservoir.finish, tenant=scans.tenant)
         return partial(
             sample_of,
@@ -179,7 +186,7 @@ class InsightQuerier:
             start_ns=request.start_ns,
             end_ns=request.end_ns,
             shares=(reservoir.others.share, reservoir.errors.share),
-            counts=counts,
+            has_keys=request.counts_errors,
         )
 
     def _checked(
@@ -205,44 +212,38 @@ class InsightQuerier:
 
 async def _filled(
     scans: Scans, request: SampleRequest, query: ast.LogQuery, scan: Scan
-) -> tuple[Reservoir, Counts | None]:
+) -> Reservoir:
     """Read as much of the range as the sample needs."""
     size = request.size
     extent = await scans.extent_of(scan)
-    share = extent.share
     wider = min(1.0, ERRORS_BYTES_MAX / max(extent.line_bytes, 1))
-    counts = None
-    pays = COUNTED_FACTOR * size < extent.rows <= COUNTED_ROWS_MAX
-    if request.counts_messages and pays and is_countable(query):
-        step_ns = -((request.start_ns - request.end_ns) // INTERVALS)
-        counts = await counted(scans, query, extent, Steps(request.start_ns, step_ns))
-        share, wider = (min(share, each) for each in _shares_for(size, counts))
-        scan = replace(scan, start_ns=extent.start_ns, end_ns=extent.end_ns)
     new = partial(Reservoir, query, size)
-    reservoir = await scans.read(
-        scan, new, share, rows_min=size // 4 if counts else size
-    )
+    reservoir = await scans.read(scan, new, extent.share, rows_min=size)
     errors = reservoir.errors
     are_few = errors.matched.total() * wider / errors.share <= errors.size
-    wants_errors = counts is not None or (request.counts_errors and are_few)
-    if wants_errors and errors.share < wider:
+    if request.counts_errors and are_few and errors.share < wider:
         query = _only_errors(query)
         scan = _scan_of(query, start_ns=scan.start_ns, end_ns=scan.end_ns)
         # If the tenant's limits do not allow the longer scan, the estimate stands.
         with suppress(RequestRejected):
             found = await scans.read(scan, partial(Reservoir, query, size), wider)
             reservoir.errors = found.errors
-    return reservoir, counts
+    return reservoir
 
 
-def _shares_for(size: int, counts: Counts) -> tuple[float, float]:
-    """Return the shares of all lines and of errors that a sample needs."""
-    is_error = counts.lines["level"].str.contains(f"^(?:{ERROR_LEVELS})")
-    lines_count = max(float(counts.lines["weight"].sum()), 1)
-    errors_count = float(counts.lines["weight"].filter(is_error).sum())
-    wider = size / errors_count if errors_count else 0
-    are_common = errors_count >= COMMON_ERRORS_SHARE * lines_count
-    return wider if are_common else size / lines_count, wider
+async def _keys_in(
+    scans: Scans, request: SampleRequest, query: ast.LogQuery, scan: Scan
+) -> Counts:
+    """Count the keys of a query's lines, in INTERVALS steps."""
+    keys, extent = Keys(query), await scans.extent_of(scan)
+    steps = Steps(request.start_ns, -((request.start_ns - request.end_ns) // INTERVALS))
+    uses_shapes = EXACT_LINES_MAX < extent.rows <= SHAPED_ROWS_MAX
+    counts = await counted(scans, keys, extent, steps, uses_shapes=uses_shapes)
+    if not counts.messages["example"].has_nulls():
+        return counts
+    return with_examples(
+        counts, await sampled(scans, keys, extent, steps, request.size)
+    )
 
 
 def _scan_of(query: ast.LogQuery, *, start_ns: int, end_ns: int) -> Scan:

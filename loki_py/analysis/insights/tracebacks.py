@@ -8,15 +8,11 @@ text of one service, holds for all of them, in the selection and in the baseline
 
 import polars as pl
 
-from loki_py.analysis.insights.traceback_forms import (
-    FRAME,
-    WHOLE,
-    exception_in,
-    with_forms,
-)
-from loki_py.analysis.patterns.messages import masked
-from loki_py.analysis.patterns.templates import templates_within
+from loki_py.analysis.insights.traceback_forms import WHOLE, with_forms
+from loki_py.analysis.patterns.grouping import templates_within
 from loki_py.base.time_units import NS_PER_S
+from loki_py.logql.messages.exceptions import FRAME, exception_in
+from loki_py.logql.messages.masking import masked
 
 NEAR_NS = NS_PER_S // 2
 """Lines that follow each other within this time may be one traceback."""

@@ -43,6 +43,7 @@ class TraceLine(NamedTuple):
     labels: Labels
     line: str
     metadata: Labels
+    id: str
 
 
 def trace_id_of(text: str) -> str:
@@ -97,11 +98,12 @@ def merged(results: Iterable[Streams]) -> list[TraceLine]:
 
 
 def _lines_of(result: Streams) -> Iterator[TraceLine]:
-    if (categories := result.categories) is None:
+    categories, ids = result.categories, result.ids
+    if categories is None or ids is None:
         return
     times_ns, lines = result.timestamp_ns.tolist(), result.line.to_pylist()
     for stream, labels in enumerate(result.labels):
         for row in range(*result.offsets[stream : stream + 2]):
             at = categories.structured_metadata_index[row]
             metadata = categories.structured_metadata[at]
-            yield TraceLine(times_ns[row], labels, lines[row], metadata)
+            yield TraceLine(times_ns[row], labels, lines[row], metadata, ids[row])

@@ -1,5 +1,6 @@
 """Patterns: what lines have in common, derived when a query asks for them.
 
-Reading order: `messages` masks each line's message, `templates` groups the results,
-`counts` counts them in a scan, and `querier` serves Loki's route.
+Reading order: `texts` masks lines or shapes with `logql/messages/`, `counts` counts the
+results in a scan, and `counting` decides how much is read. `grouping` makes templates.
+`querier` serves Loki's route, for which `line_patterns` prints them.
 """

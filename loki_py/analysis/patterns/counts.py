@@ -1,12 +1,10 @@
-"""Count the masked messages of a scan by service, level and time step.
+"""Count the masked texts of a scan by service, level and time step.
 
 Rows that have a shape are all counted, without their lines. Of the others, a sample is
-masked. Pure.
+masked if they are many. Pure.
 """
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
-from functools import partial
+from collections.abc import Sequence
 from typing import NamedTuple
 
 import numpy as np
@@ -14,45 +12,39 @@ import numpy.typing as npt
 import polars as pl
 import pyarrow as pa
 
-from loki_py.analysis.patterns.messages import framed_messages_of, unframed
+from loki_py.analysis.patterns.texts import Texts
 from loki_py.chunks.pack.rollups import dense_ids
 from loki_py.chunks.pack.schema import SERVICE
-from loki_py.logql import ast
-from loki_py.logql.exec.log_leaf import filtering, surviving
+from loki_py.logql.exec.frame import true_in
+from loki_py.logql.exec.log_leaf import surviving
 from loki_py.logql.exec.stream_table import StreamTables
-from loki_py.logql.prefilter import prefilter_of
-from loki_py.logql.shapes.query import CompiledShapes, LeafShapes
-from loki_py.logql.stages.pipeline import Pipeline
-from loki_py.logql.stages.registry import effects_of
-from loki_py.logql.stages.stage import union
-from loki_py.model.batch import EntryBatch, Rows, StreamIndex
-from loki_py.model.labels import LabelSet
-from loki_py.model.levels import DETECTED_LEVEL
+from loki_py.model.batch import EntryBatch, Rows
+from loki_py.model.levels import DETECTED_LEVEL, ERROR_LEVELS
 from loki_py.model.results import Floats
 from loki_py.querier.plan.sampling import INTERVALS, Extent
 from loki_py.scan.evaluators import Shortcuts
-from loki_py.scan.shape_query import Decided
-from loki_py.scan.spec import Scan
 from loki_py.shapes.masked import starts_of
-from loki_py.shapes.texts import Shapes
-
-SHAPED_BYTES_MAX = 16 << 30
-"""With more bytes of lines, even their shapes take too long, and a sample is read."""
-
-MASKED_LINES = 50_000
-"""About this many lines without shapes are masked."""
 
 STRATUM_LINES_MIN = 64
 """Of each service and level in a batch, about this many lines are masked at least."""
 
 MESSAGES_MAX = 10_000
-"""With more distinct messages, a sample of the rare ones represents them all."""
+"""In an estimate with more distinct texts, a sample of the rare ones represents all."""
 
 ADDED_ROWS_MAX = 200_000
 """Counts are summed whenever they have grown by this many rows."""
 
-_FIELD = "message"
+EXAMPLE_CHARS_MAX = 2_000
+
 _KEY = {"id": pl.UInt64, "service": pl.String, "level": pl.String, "step": pl.Int64}
+_MESSAGE = {
+    "id": pl.UInt64,
+    "text": pl.String,
+    "example": pl.String,
+    "first_ns": pl.Int64,
+    "last_ns": pl.Int64,
+}
+_START = r"(?s)^((?:[^|]*\|)?.?)"  # the frame, if there is one, and a character
 _GOLDEN_RATIO = 0.618034
 _WEIGHT_UNITS = 1 << 20
 
@@ -65,26 +57,27 @@ class Steps(NamedTuple):
 
 
 class Counts(NamedTuple):
-    """How many lines have each masked message.
+    """How many lines have each masked text.
 
     Attributes:
-        messages: `id` and `text`, a result of `framed_messages_of`.
+        messages: `id`, `text`, an `example` line or null, and `first_ns` and `last_ns`.
         lines: `id`, `service`, `level`, `step` and `weight`, a number of lines.
             Several rows may differ only in their weights.
+        rows_masked: the lines from which these are known.
     """
 
     messages: pl.DataFrame
     lines: pl.DataFrame
+    rows_masked: int = 0
+    is_exact: bool = True
 
     @property
-    def unframed(self) -> pl.DataFrame:
-        """The `id`, `frame` and `masked` text of each message."""
-        return unframed(self.messages["text"]).with_columns(self.messages["id"])
+    def total(self) -> float:
+        return float(self.lines["weight"].sum())
 
 
 NO_COUNTS = Counts(
-    pl.DataFrame(schema={"id": pl.UInt64, "text": pl.String}),
-    pl.DataFrame(schema={**_KEY, "weight": pl.Float64}),
+    pl.DataFrame(schema=_MESSAGE), pl.DataFrame(schema={**_KEY, "weight": pl.Float64})
 )
 
 
@@ -101,102 +94,60 @@ def whole_counts(weights: npt.NDArray[np.number], step: Rows | int = 0) -> Rows:
     return counts
 
 
-def is_countable(query: ast.LogQuery) -> bool:
-    """Return whether shapes can show which lines a query returns, and their text."""
-    if any(effects_of(stage).changes_line for stage in query.stages):
-        return False
-    pipeline = filtering(query.stages)
-    shapes = CompiledShapes(query.stages, pipeline.hints, pipeline)
-    return not pipeline.columns.line or shapes.whole is not None
-
-
-def counting(
-    query: ast.LogQuery, extent: Extent, steps: Steps
-) -> tuple[Scan, "Callable[[float], MessageCounter]"]:
-    """Return the scan of a countable query, and what makes a counter for a share."""
-    pipeline = filtering(query.stages)
-    names = union(pipeline.columns.metadata, frozenset({DETECTED_LEVEL}))
-    compiled = CompiledShapes(query.stages, pipeline.hints, pipeline)
-    shapes = _MaskedShapes(compiled, is_ordered=False)
-    scan = Scan(
-        query.matchers,
-        extent.start_ns,
-        extent.end_ns,
-        replace(pipeline.columns, line=True, metadata=names),
-        prefilter=prefilter_of(query.stages),
-        shapes=shapes if extent.line_bytes <= SHAPED_BYTES_MAX else None,
-    )
-    return scan, partial(MessageCounter, pipeline, extent, steps)
-
-
-@dataclass(frozen=True)
-class _MaskedShapes(LeafShapes):
-    """Adds each row's masked message to its fields."""
-
-    @property
-    def replaces_lines(self) -> bool:
-        return True
-
-    @property
-    def searches(self) -> bool:
-        return True
-
-    def parses(self, *, replaces_lines: bool) -> bool:  # noqa: ARG002
-        return False  # as for a search, shapes must show all words
-
-    def decided(
-        self, shapes: Shapes, streams: Sequence[LabelSet], stream: StreamIndex
-    ) -> Decided:
-        found = Decided(shapes.row, {}, shapes.row[:0])
-        if self.compiled.whole:
-            found = super().decided(shapes, streams, stream)
-        passing = shapes.take(found.rows)
-        texts = framed_messages_of(passing.texts).dictionary_encode()
-        return found._replace(fields={**found.fields, _FIELD: texts.take(passing.code)})
-
-
 class _Partial(NamedTuple):
-    """The counts of some rows; the `id` of `lines` is a position in `texts`."""
+    """The counts of some rows; the `id` of `lines` is a position in `messages`."""
 
-    texts: "pa.LargeStringArray"
+    messages: "pa.Table"
     lines: "pa.Table"
     rows: int
+    rows_masked: int
+    is_exact: bool
 
 
-def _joined(parts: Sequence[_Partial]) -> Counts:
-    texts, tables, _ = zip(*parts, strict=True)
-    messages = pl.DataFrame({"text": pa.concat_arrays(texts)})
-    messages = messages.select(id=pl.col("text").hash(), text="text")
+def _joined(parts: Sequence[_Partial]) -> tuple[pl.DataFrame, pl.DataFrame]:
+    texts, tables, *_ = zip(*parts, strict=True)
+    messages = pl.DataFrame(pa.concat_tables(texts))
+    messages = messages.with_columns(id=pl.col("text").hash()).select(*_MESSAGE)
     lines = pl.DataFrame(pa.concat_tables(tables)).fill_null("")
     first = starts_of([*map(len, texts)]).repeat([*map(len, tables)])
     ids = messages["id"].gather(lines["id"].to_numpy() + first)
-    return Counts(messages, lines.with_columns(ids))
+    return messages, lines.with_columns(ids)
 
 
 class MessageCounter:
-    """A `scans.Collector`; `counts` is complete after `collected`."""
+    """A `scans.Collector`; `counts` is complete after `collected`.
+
+    Args:
+        masked_max: about how many lines are masked, and how many errors; None for all.
+    """
 
     def __init__(
-        self, pipeline: Pipeline, extent: Extent, steps: Steps, share: float
+        self,
+        texts: Texts,
+        extent: Extent,
+        steps: Steps,
+        masked_max: int | None,
+        share: float,
     ) -> None:
-        self._pipeline = pipeline
+        self._texts = texts
         self._extent = extent
         self._steps = steps
-        self._share = share
+        self._masked_max = masked_max
+        self.share = share
         self._tables = StreamTables()
         self._added: list[_Partial] = []
         self._added_rows = 0
-        self.counts = NO_COUNTS
+        self.counts = NO_COUNTS._replace(is_exact=share >= 1)
         self.held_bytes = self.rows_matched = 0
-        self.by_line = pipeline.by_line
+        self.by_line = texts.filtering.by_line
         self.shortcuts: Shortcuts[_Partial | None] = Shortcuts()
 
     def map(self, batch: EntryBatch) -> _Partial | None:
         table = self._tables.of(batch.streams)
         rows_read = len(batch)
-        if not self._pipeline.is_empty:
-            batch = batch.take(surviving(self._pipeline, batch, table))
-        if not len(batch):
+        if not self._texts.filtering.is_empty:
+            batch = batch.take(surviving(self._texts.filtering, batch, table))
+        if not (matched := len(batch)):
             return None
         services, service = table.groups((SERVICE,), batch.stream)
         levels, level = _levels_of(batch)
@@ -205,30 +156,31 @@ class MessageCounter:
         step_min = step.min()
         steps_count = step.max() - step_min + 1
         cell = stratum * steps_count + (step - step_min)
-        if batch.fields is None:
-            wanted = MASKED_LINES * rows_read / max(self._extent.rows * self._share, 1)
-            rows, weight = _thinned(stratum, cell, wanted / len(batch))
-            texts = framed_messages_of(batch.take(rows).line).dictionary_encode()
-            key = cell.take(rows) * len(texts.dictionary) + texts.indices.to_numpy()
-            keys, key = dense_ids(key)
-            weight = np.bincount(key, weight) / self._share
-        else:
-            texts = batch.fields[_FIELD]
-            key = cell * len(texts.dictionary) + texts.indices.to_numpy()
-            keys, counts = np.unique(key, return_counts=True)
-            weight = counts.astype(np.float64)
-        shape = len(strata), steps_count, len(texts.dictionary)
-        stratum, step, text = np.unravel_index(keys, shape)
-        used, text = dense_ids(text)
+        weight = np.ones(matched)
+        if batch.fields is None and self._masked_max is not None:
+            wanted = (
+                self._masked_max * rows_read / max(self._extent.rows * self.share, 1)
+            )
+            rates = _rates_of(stratum, levels.take(strata % len(levels)), wanted)
+            rows, weight = _thinned(cell, rates.take(stratum))
+            batch, cell, weight = batch.take(rows), cell.take(rows), weight / self.share
+        texts, lines = self._texts.of(batch, table)
+        used, text = dense_ids(texts.indices.to_numpy())
+        keys, key = dense_ids(cell * len(used) + text)
+        stratum, step, id_ = np.unravel_index(
+            keys, (len(strata), steps_count, len(used))
+        )
         names = [dict(services[n]).get(SERVICE, "") for n in strata // len(levels)]
-        lines = {
-            "id": text,
+        counts = {
+            "id": id_,
             "service": pa.array(names).take(stratum),
             "level": levels.take(strata[stratum] % len(levels)),
             "step": step + step_min,
-            "weight": weight,
+            "weight": np.bincount(key, weight),
         }
-        return _Partial(texts.dictionary.take(used), pa.table(lines), len(batch))
+        messages = _messages_of(texts.dictionary.take(used), text, batch, lines)
+        is_exact = len(batch) == matched
+        return _Partial(messages, pa.table(counts), matched, len(batch), is_exact)
 
     def bytes_of(self, partial: _Partial | None) -> int:
         return (
@@ -248,15 +200,26 @@ class MessageCounter:
     def collected(self) -> None:
         if not self._added:
             return
-        added = _joined(self._added)
-        messages = pl.concat([self.counts.messages, added.messages]).unique("id")
-        lines = pl.concat([self.counts.lines, added.lines])
+        messages, lines = _joined(self._added)
+        messages = (
+            pl.concat([self.counts.messages, messages])
+            .group_by("id")
+            .agg(
+                pl.first("text"),
+                pl.col("example").drop_nulls().first(),
+                pl.min("first_ns"),
+                pl.max("last_ns"),
+            )
+        )
+        lines = pl.concat([self.counts.lines, lines])
         if len(lines) > ADDED_ROWS_MAX:
             lines = lines.group_by(*_KEY).agg(pl.sum("weight"))
-        if len(messages) > MESSAGES_MAX:
-            lines = _of_fewer_messages(Counts(messages, lines), seed=self.rows_matched)
-            messages = messages.join(lines, "id", "semi")
-        self.counts = Counts(messages, lines)
+        is_exact = self.counts.is_exact and all(each.is_exact for each in self._added)
+        if len(messages) > MESSAGES_MAX and self._masked_max is not None:
+            lines = _of_fewer_messages(messages, lines, seed=self.rows_matched)
+            messages, is_exact = messages.join(lines, "id", "semi"), False
+        rows_masked = self.counts.rows_masked + sum(p.rows_masked for p in self._added)
+        self.counts = Counts(messages, lines, rows_masked, is_exact)
         self._added.clear()
         self._added_rows = 0
         self.held_bytes = int(messages.estimated_size() + lines.estimated_size())
@@ -264,7 +227,7 @@ class MessageCounter:
     def _steps_of(self, batch: EntryBatch) -> Rows:
         """Return each row's step. A share's rows are spread over their intervals."""
         times = batch.timestamp_ns
-        if self._share < 1 and batch.fields is None:
+        if self.share < 1 and batch.fields is None:
             _, _, start_ns, end_ns, _ = self._extent
             width_ns = -((start_ns - end_ns) // INTERVALS)
             offsets = (_spread(len(batch)) * width_ns).astype(np.int64)
@@ -285,34 +248,64 @@ def _spread(count: int) -> Floats:
     return np.arange(count, dtype=np.float64) * _GOLDEN_RATIO % 1
 
 
-def _thinned(stratum: Rows, cell: Rows, rate: float) -> tuple[Rows, Floats]:
-    """Choose a share of the rows; the weights of each cell add up to all its rows."""
-    rates = np.maximum(STRATUM_LINES_MIN / np.bincount(stratum), rate)
+def _messages_of(
+    texts: "pa.Array", text: Rows, batch: EntryBatch, lines: pl.Series | None
+) -> "pa.Table":
+    """Return the columns of `Counts.messages`; `text` is each row's among `texts`."""
+    times = batch.timestamp_ns
+    first_ns, last_ns = (
+        np.full(len(texts), times.max()),
+        np.full(len(texts), times.min()),
+    )
+    np.minimum.at(first_ns, text, times)
+    np.maximum.at(last_ns, text, times)
+    examples = pa.nulls(len(texts), pa.large_string())
+    if lines is not None:
+        row = np.full(len(texts), len(text))
+        np.minimum.at(row, text, np.arange(len(text)))
+        heads = lines.gather(row).str.head(EXAMPLE_CHARS_MAX)
+        examples = heads.to_arrow(compat_level=pl.CompatLevel.oldest())
+    return pa.table([texts, examples, first_ns, last_ns], [*_MESSAGE][1:])
+
+
+def _rates_of(stratum: Rows, levels: "pa.Array", wanted: float) -> Floats:
+    """Return the rate of each stratum, for `wanted` lines and as many errors."""
+    counts = np.bincount(stratum)
+    is_error = true_in(pl.Series(levels).str.contains(f"^(?:{ERROR_LEVELS})"))
+    alike = np.where(is_error, counts[is_error].sum(), counts.sum())
+    rates: Floats = np.maximum(STRATUM_LINES_MIN / counts, wanted / alike)
+    return rates
+
+
+def _thinned(cell: Rows, rate: Floats) -> tuple[Rows, Floats]:
+    """Choose each row at its rate; the weights of a cell add up to all its rows."""
     cells, cell = dense_ids(cell)
     key = _spread(len(cell))
     lowest = np.ones(len(cells))
     np.minimum.at(lowest, cell, key)
-    rows = np.flatnonzero((key < rates.take(stratum)) | (key == lowest.take(cell)))
+    rows = np.flatnonzero((key < rate) | (key == lowest.take(cell)))
     chosen = cell.take(rows)
     return rows, (np.bincount(cell) / np.bincount(chosen)).take(chosen)
 
 
-def _of_fewer_messages(counts: Counts, *, seed: int) -> pl.DataFrame:
+def _of_fewer_messages(
+    messages: pl.DataFrame, lines: pl.DataFrame, *, seed: int
+) -> pl.DataFrame:
     """Return the lines with MESSAGES_MAX messages; the most frequent half stay exact.
 
     Of the others, the first of each kind and a weighted sample stay. The rest give
     their lines to a neighbour in sorted order, so no sum of a step changes.
     """
     half = MESSAGES_MAX // 2
-    masked = pl.col("masked").str
-    kind = pl.struct("frame", words=masked.count_matches(" "), first=masked.head(1))
+    text = pl.col("text").str
+    kind = pl.struct(words=text.count_matches(" "), start=text.extract(_START))
     chance = pl.col("weight") / pl.col("id").hash(seed)
     priority = pl.when(kind.is_first_distinct()).then(np.inf).otherwise(chance)
     stays = priority.rank("ordinal", descending=True) <= half
-    totals = counts.lines.group_by("id").agg(pl.sum("weight"))
-    rare = totals.sort("weight", "id").head(-half).join(counts.unframed, "id")
+    totals = lines.group_by("id").agg(pl.sum("weight"))
+    rare = totals.sort("weight", "id").head(-half).join(messages, "id")
     heir = pl.when(stays).then("id").forward_fill().backward_fill()
-    heirs = rare.sort(kind, "masked").select("id", heir=heir)
-    lines = counts.lines.join(heirs, "id", "left")
+    heirs = rare.sort(kind, "text").select("id", heir=heir)
+    lines = lines.join(heirs, "id", "left")
     lines = lines.with_columns(id=pl.coalesce("heir", "id"))
     return lines.group_by(*_KEY).agg(pl.sum("weight"))

@@ -7,15 +7,15 @@ from functools import partial
 import numpy as np
 import polars as pl
 
-from loki_py.analysis.patterns.counts import Counts, Steps, counting, whole_counts
-from loki_py.analysis.patterns.messages import line_pattern_of
-from loki_py.analysis.patterns.templates import grouped
+from loki_py.analysis.patterns.counting import counted
+from loki_py.analysis.patterns.counts import Counts, Steps, whole_counts
+from loki_py.analysis.patterns.line_patterns import line_patterns_of
+from loki_py.analysis.patterns.texts import FramedMessages
 from loki_py.analysis.scans import Scans
 from loki_py.base.time_units import NS_PER_S
 from loki_py.logql import ast
 from loki_py.model.batch import Rows
 from loki_py.model.matchers import Matcher
-from loki_py.querier.plan.sampling import Extent
 from loki_py.querier.service import Querier
 from loki_py.scan.spec import TIMES_ONLY, Scan
 
@@ -24,8 +24,8 @@ STEP_NS_MIN = 10 * NS_PER_S
 PATTERNS_MAX = 5_000
 """Maximum patterns in a result; those with the fewest lines are left out."""
 
-LINES_MIN = 5_000
-"""A share with fewer matching lines is too small."""
+SHAPED_BYTES_MAX = 16 << 30
+"""With more bytes of lines, even their shapes take too long, and a sample is read."""
 
 _KEY = ("pattern", "level")
 
@@ -78,19 +78,20 @@ class PatternQuerier:
         if start_ns == end_ns:
             return PatternResult(())
         scans = Scans(self.querier, tenant)
-        query = ast.LogQuery(tuple(matchers), ())
-        scan = Scan(query.matchers, start_ns, end_ns, TIMES_ONLY)
+        texts = FramedMessages(ast.LogQuery(tuple(matchers), ()))
+        scan = Scan(tuple(matchers), start_ns, end_ns, TIMES_ONLY)
         steps = Steps(0, max(step_ns, STEP_NS_MIN))
         async with self.querier.deadline(tenant):
-            counts = await counted(scans, query, await scans.extent_of(scan), steps)
+            extent = await scans.extent_of(scan)
+            uses_shapes = extent.line_bytes <= SHAPED_BYTES_MAX
+            counts = await counted(scans, texts, extent, steps, uses_shapes=uses_shapes)
             rank = partial(self._ranked, counts, steps.step_ns)
             patterns = await self.querier.executor.call(rank, tenant=tenant)
         return PatternResult(patterns, tuple(scans.warnings))
 
     def _ranked(self, counts: Counts, step_ns: int) -> list[Pattern]:
-        messages = counts.unframed.filter(pl.col("masked") != "")
-        texts = map(line_pattern_of, messages["frame"], grouped(messages["masked"]))
-        patterns = messages.select("id", pattern=pl.Series([*texts], dtype=pl.String))
+        messages = counts.messages.filter(pl.col("text") != "|")  # of empty lines
+        patterns = messages.select("id", pattern=line_patterns_of(messages["text"]))
         patterns = patterns.with_columns(number=pl.col("pattern").rank("dense"))
         levels = pl.Enum(counts.lines["level"].unique().sort())
         level = pl.col("level").to_physical()
@@ -120,11 +121,3 @@ class PatternQuerier:
             Pattern(text, level, samples[index.to_numpy()])
             for text, level, index in zip(*shown[[*_KEY, "index"]], strict=True)
         ]
-
-
-async def counted(
-    scans: Scans, query: ast.LogQuery, extent: Extent, steps: Steps
-) -> Counts:
-    """Count the lines of a countable query. Raises: RequestRejected, Unavailable."""
-    scan, new = counting(query, extent, steps)
-    return (await scans.read(scan, new, extent.share, rows_min=LINES_MIN)).counts

@@ -9,7 +9,6 @@ from pydantic import BeforeValidator
 
 from loki_py.analysis.insights.changes import changes_of
 from loki_py.analysis.insights.fields import top_values
-from loki_py.analysis.insights.patterns import top_patterns
 from loki_py.analysis.insights.sample import Sample
 from loki_py.analysis.insights.service import SampleRequest
 from loki_py.analysis.insights.traces import trace_id_of
@@ -98,11 +97,7 @@ async def sampled_patterns(
     limit: Annotated[int, _LIMIT, POSITIVE, _limit("patterns", 50)] = 50,
 ) -> EncodedResponse:
     """The most frequent patterns of a log query."""
-    analysis = partial(top_patterns, patterns_max=limit)
-    request = replace(request, counts_messages=True)
-    found = await insights.compute(tenant, analysis, request)
-    data = {**_sizes_of(*found.samples), "patterns": found.items}
-    return data_response(data, found.warnings)
+    return data_response(*await insights.patterns(tenant, request, patterns_max=limit))
 
 
 @router.api_route("/changes", methods=GET_POST)
@@ -170,10 +165,12 @@ async def trace(
             "stream": dict(labels),
             "values": [[str(time_ns), line, {"structuredMetadata": dict(metadata)}]],
         }
-        for time_ns, labels, line, metadata in lines
+        for time_ns, labels, line, metadata, _ in lines
     ]
     data = {"resultType": "streams", "encodingFlags": [CATEGORIZE_LABELS]}
-    return data_response({**data, "result": result}, warnings)
+    return data_response(
+        {**data, "result": result, "ids": [each.id for each in lines]}, warnings
+    )
 
 
 def _sizes_of(sample: Sample) -> dict[str, Any]:

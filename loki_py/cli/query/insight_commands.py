@@ -56,6 +56,8 @@ class Sampling:
         runner.note(_summary_of(data))
         if not data[route]:
             runner.note(f"no {route} found")
+        if data.get("distinct", 0) > len(data[route]):
+            runner.note(f"the {len(data[route])} most frequent of {data['distinct']:,}")
         for item in data[route]:
             if self.output == "jsonl":
                 encoded = msgspec.json.encode({**item, "sampled": data["sampled"]})

@@ -2,8 +2,8 @@
 
 Reading order: `stage` (the interface), `pipeline`, `search` (skipping stored lines).
 
-Filters: `line_filter` and `label_filter`, with `regex`, `open_ends`, `addresses` and
-`conversions`.
+Filters: `line_filter` and `label_filter`, with `regex`, `open_ends`, `addresses`,
+`conversions` and `pattern_filter`.
 Parsers: `parsers` (json, logfmt, unpack) and `captures` (regexp, pattern) call the
 kernels in `fields`; `extraction` turns fields into labels, held as `label_cells`.
 Others: `formats` (templates),

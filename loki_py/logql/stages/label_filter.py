@@ -1,4 +1,4 @@
-"""Label filters on strings, numbers, durations, sizes and IPs, with `and` and `or`."""
+"""Label filters on strings, numbers, units, IPs and patterns, with `and` and `or`."""
 
 from collections.abc import Callable
 
@@ -7,7 +7,7 @@ import polars as pl
 
 from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.logql import ast
-from loki_py.logql.exec.frame import Frame, Mask, present_in, true_in
+from loki_py.logql.exec.frame import LINE, Frame, Mask, present_in, true_in
 from loki_py.logql.stages.addresses import addresses_in
 from loki_py.logql.stages.conversions import (
     Converted,
@@ -15,6 +15,7 @@ from loki_py.logql.stages.conversions import (
     floats_of,
     sizes_of,
 )
+from loki_py.logql.stages.pattern_filter import OF_LINES, pattern_test
 from loki_py.logql.stages.regex import anchored
 from loki_py.logql.stages.stage import (
     Apply,
@@ -74,6 +75,8 @@ def test_of(node: ast.LabelFilter) -> Test:
             return _string_test(matcher)
         case ast.IpFilter(name, pattern, is_negative):
             return _ip_test(name, pattern, is_negative=is_negative)
+        case ast.PatternFilter():
+            return pattern_test(node)
         case _:
             return _numeric_test(node, sets_errors=True)
 
@@ -83,10 +86,10 @@ def early_test_of(node: ast.LabelFilter) -> Test | None:
 
     That test keeps every row that the filter keeps, and sets no errors. Return None for
     `and`, `or` and IP filters, which may pass a row because of an error that is set
-    later.
+    later, and for patterns.
     """
     match node:
-        case ast.AndFilter() | ast.OrFilter() | ast.IpFilter():
+        case ast.AndFilter() | ast.OrFilter() | ast.IpFilter() | ast.PatternFilter():
             return None
         case ast.StringFilter(matcher):
             return _string_test(matcher)
@@ -174,16 +177,20 @@ def _ip_test(name: str, pattern: str, *, is_negative: bool) -> Test:
     return test
 
 
-LABEL_FILTER = StageKind(
-    ast.LabelFilterStage,
-    label_filter,
-    lambda stage: Effects(
-        reads_labels=names_of(stage.filter, with_error=True),
+def _effects_of(stage: ast.LabelFilterStage) -> Effects:
+    masked = {each.name for each in ast.patterns_in(stage.filter)}
+    return Effects(
+        # Any metadata may hold the error of a line.
+        reads_labels=None
+        if LINE in masked
+        else names_of(stage.filter, with_error=True),
         is_repeatable=True,
-        reads_entry=False,
+        reads_entry=not masked.isdisjoint(OF_LINES),
         writes_line=Writes.NOTHING,
         writes_labels=Writes.NOTHING,
         alters_labels=False,
-        is_slow=False,
-    ),
-)
+        is_slow=LINE in masked,
+    )
+
+
+LABEL_FILTER = StageKind(ast.LabelFilterStage, label_filter, _effects_of)

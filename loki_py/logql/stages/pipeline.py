@@ -22,6 +22,7 @@ from loki_py.logql.shapes.rule import ShapeRule
 from loki_py.logql.stages.label_filter import early_test_of, names_of
 from loki_py.logql.stages.label_filter import test_of as filter_test
 from loki_py.logql.stages.line_filter import literal_of, test_of
+from loki_py.logql.stages.pattern_filter import implied_filters_of
 from loki_py.logql.stages.registry import compile_stage, effects_of, rule_of
 from loki_py.logql.stages.stage import Apply, Hints, Names, Test, Wants, union
 from loki_py.model.batch import EntryBatch, numbers_of
@@ -150,6 +151,7 @@ def split_line_filters(
     """
     unchanged = [*takewhile(lambda stage: not effects_of(stage).changes_line, stages)]
     filters = [stage for stage in unchanged if isinstance(stage, ast.LineFilter)]
+    filters += [each for stage in unchanged for each in implied_filters_of(stage)]
     others = [stage for stage in unchanged if not isinstance(stage, ast.LineFilter)]
     return filters, [*others, *stages[len(unchanged) :]]
 
@@ -205,7 +207,7 @@ def _early_filters(
             break
         if not isinstance(stage, ast.LabelFilterStage):
             continue
-        if isinstance(stage.filter, ast.AndFilter | ast.OrFilter):
+        if isinstance(stage.filter, ast.AndFilter | ast.OrFilter | ast.PatternFilter):
             continue
         test = (
             early_test_of(stage.filter)

@@ -5,10 +5,9 @@ import json
 import string
 
 import pytest
-from fakes.rigs.insights import END, NOW, findings, line, sampled, traffic
+from fakes.rigs.insights import END, NOW, findings, line, patterns, sampled, traffic
 
-from loki_py.analysis.insights.error_texts import ERRORS_MAX
-from loki_py.analysis.insights.patterns import top_patterns
+from loki_py.analysis.insights.key_patterns import ERRORS_MAX
 
 BACKENDS = {"tides": 40, "berths": 30, "cranes": 20, "pilots": 15, "tugs": 10}
 FRAME = "\n    at pay (/app/till.js:3:17)"
@@ -48,10 +47,6 @@ def failures(logger):
         for name, count in BACKENDS.items()
         for n in range(count)
     ]
-
-
-def patterns(entries):
-    return top_patterns(sampled(entries, NOW, END), patterns_max=100)
 
 
 @pytest.mark.parametrize("logger", sorted({*LOGGERS} - {"stack"}))
@@ -130,6 +125,8 @@ def test_errors_that_all_differ_share_one_pattern():
     first = patterns(entries)[0]
 
     assert (first["pattern"], first["lines"]) == ("call failed: <_>", 78 - ERRORS_MAX)
+    assert sampled(entries, NOW, END, stages=first["filter"]).total == first["lines"]
+    assert sampled(entries, NOW, END, stages=first["exclude"]).total == ERRORS_MAX
     assert [each["value"] for each in findings(traffic() + entries)] == [
         first["pattern"]
     ]

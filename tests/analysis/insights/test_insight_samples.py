@@ -10,7 +10,6 @@ from fakes.rigs.stored_entries import NOW, S
 
 from loki_py.analysis import scans
 from loki_py.analysis.insights import reservoir
-from loki_py.analysis.insights.patterns import top_patterns
 from loki_py.analysis.insights.service import InsightQuerier, SampleRequest
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.config.limits import Limits, StaticOverrides
@@ -77,12 +76,8 @@ def test_rare_errors_are_all_sampled_and_their_count_is_not_scaled_up(sampled):
         [*steady(), *((NOW + n, f"lost {n}", "error") for n in range(1, 8))]
     )
 
-    found = top_patterns(sample, patterns_max=9)
-
-    assert [(each["pattern"], each["lines"], each["level"]) for each in found] == [
-        ("line <_>", LINES, "info"),
-        ("lost <_>", 7, "error"),
-    ]
+    assert sample.lines.filter("is_error")["weight"].to_list() == [1] * 7
+    assert sample.total == pytest.approx(LINES + 7)
 
 
 def test_long_lines_make_the_sample_smaller(sampled, monkeypatch):
@@ -119,19 +114,6 @@ def test_share_grows_until_a_rare_line_is_found(sampled, monkeypatch):
     sample = sampled(steady(), ' |= "line 3999"')
 
     assert (sample.total, sample.is_sampled) == (1, False)
-
-
-def test_words_with_many_values_become_wildcards_and_rare_messages_stay(sampled):
-    names = ["ann", "bo", "cy", "di", "ed"]
-    lines = [f"user {name} has logged in" for name in names] * 3
-    lines += ["disk is full, giving up", "user accounts are locked now"]
-
-    sample = sampled([(NOW + n, line, "info") for n, line in enumerate(lines)])
-
-    assert [each["pattern"] for each in top_patterns(sample, patterns_max=9)] == [
-        "user <_> has logged in",
-        *lines[-2:],
-    ]
 
 
 def test_sample_size_stays_linear_when_each_line_has_a_new_field_name(sampled):

@@ -8,14 +8,14 @@ from unittest.mock import AsyncMock
 
 import numpy as np
 import pytest
+from fakes.mixed_messages import mixed_lines
 from fakes.odd_lines import lines_of
 from fakes.rigs.shaped_stores import START, S, Stores
 
 from loki_py.analysis import scans
 from loki_py.analysis.insights import service
-from loki_py.analysis.insights.patterns import top_patterns
 from loki_py.analysis.insights.service import InsightQuerier, SampleRequest
-from loki_py.analysis.patterns import counts, querier
+from loki_py.analysis.patterns import counting, counts, querier
 from loki_py.analysis.patterns.querier import PatternQuerier
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.config.limits import Limits, StaticOverrides
@@ -31,6 +31,15 @@ EXACT = {"order <_> paid": 4_000, "cart <_> is empty": 1_999, "disk <_> is slow"
 def stores():
     with Stores() as both:
         yield both
+
+
+@pytest.fixture
+def estimating(monkeypatch):
+    """Treat a few thousand lines as too many to mask."""
+    for module in (counting, service):
+        monkeypatch.setattr(module, "EXACT_LINES_MAX", 1_000)
+    monkeypatch.setattr(counting, "LINES_MIN", 100)
+    return partial(monkeypatch.setattr, counting, "MASKED_LINES")
 
 
 def flush(stores, lines):
@@ -77,10 +86,9 @@ async def test_shapes_give_the_same_patterns_as_their_lines(stores, seed):
 
 @pytest.mark.parametrize("whole_bytes_max", [1 << 30, 0])
 async def test_shapes_stay_exact_where_lines_are_sampled(
-    stores, monkeypatch, whole_bytes_max
+    stores, monkeypatch, estimating, whole_bytes_max
 ):
-    monkeypatch.setattr(counts, "MASKED_LINES", 500)
-    monkeypatch.setattr(querier, "LINES_MIN", 100)
+    estimating(500)
     monkeypatch.setattr(scans, "WHOLE_BYTES_MAX", whole_bytes_max)
     monkeypatch.setattr(scans, "SHARE_BYTES", 20_000)
     flush(stores, shop_lines())
@@ -95,10 +103,10 @@ async def test_shapes_stay_exact_where_lines_are_sampled(
 
 @pytest.mark.parametrize("masked_lines", [4_300, 3_500])
 async def test_estimates_of_rare_patterns_add_up_in_each_step(
-    stores, monkeypatch, masked_lines
+    stores, estimating, masked_lines
 ):
     """A sampled line stands for 1.4 or 1.7 lines, which no single count can show."""
-    monkeypatch.setattr(counts, "MASKED_LINES", masked_lines)
+    estimating(masked_lines)
     rng = random.Random(0)
     names = ["".join(rng.choices("uvwxyz", k=9)) for _ in range(2_000)]
     flush(stores, rng.choices(names, k=LINES))
@@ -120,6 +128,7 @@ def test_no_pattern_is_always_rounded_down():
     assert found.sum(axis=0) == pytest.approx([140, 160], abs=2)
 
 
+@pytest.mark.usefixtures("estimating")
 async def test_rare_messages_are_sampled_and_what_has_no_room_is_counted(
     stores, monkeypatch
 ):
@@ -138,6 +147,7 @@ async def test_rare_messages_are_sampled_and_what_has_no_room_is_counted(
     assert left_out[-1] == 2_000
 
 
+@pytest.mark.usefixtures("estimating")
 async def test_too_many_messages_change_no_step_and_hide_no_other_kind(
     stores, monkeypatch
 ):
@@ -168,40 +178,76 @@ async def test_what_only_the_first_selection_misses_is_reported(stores, monkeypa
         await select()
 
 
-async def top_of(stores, stages=""):
-    queries = stores.queriers[0]
+async def insight_of(stores, stages="", querier=0):
+    queries = stores.queriers[querier]
     limits = StaticOverrides(Limits())
     insights = InsightQuerier(queries, queries.executor, limits, ManualClock(END))
     request = SampleRequest('{service_name="a"}' + stages, START, END, 100)
-    request = replace(request, counts_messages=True)
-    found = await insights.compute("t", partial(top_patterns, patterns_max=9), request)
-    assert all(sum(each["counts"]) == each["lines"] for each in found.items)
-    return {each["pattern"]: each["lines"] for each in found.items}
+    found, _ = await insights.patterns("t", request, patterns_max=1_000)
+    assert all(sum(each["counts"]) == each["lines"] for each in found["patterns"])
+    return found
 
 
-async def test_insights_have_exact_counts_even_beyond_their_sample(stores):
+async def top_of(stores, stages="", querier=0):
+    found = await insight_of(stores, stages, querier)
+    return {each["pattern"]: each["lines"] for each in found["patterns"]}
+
+
+async def test_insights_count_many_lines_by_their_shapes(stores, estimating):
+    estimating(100)
     flush(stores, shop_lines())
 
+    found = await insight_of(stores)
+
+    assert not found["sampled"]
+    assert found["patterns"][0]["example"].split()[1].isdigit()
     assert await top_of(stores) == EXACT
     assert await top_of(stores, '!= "paid"') == dict([*EXACT.items()][1:])
     assert await top_of(stores, '|= "absent"') == {}
     assert await top_of(stores, '| line_format "x"') == {"x": LINES}
 
 
-async def test_insights_only_sample_very_many_lines(stores, monkeypatch):
+async def test_insights_only_sample_very_many_lines(stores, monkeypatch, estimating):
+    estimating(100)
     flush(stores, shop_lines())
-    monkeypatch.setattr(service, "COUNTED_ROWS_MAX", LINES - 1)
+    monkeypatch.setattr(service, "SHAPED_ROWS_MAX", LINES - 1)
 
-    found = await top_of(stores)
+    found = await insight_of(stores)
 
-    assert found != EXACT
-    assert sum(found.values()) == pytest.approx(LINES, abs=1)
+    assert found["sampled"]
+    assert found["sampleLines"] < LINES == found["lines"]
 
 
-async def test_errors_divide_the_count_of_their_message(stores):
-    flush(stores, ['msg="failed" err="no route"', 'msg="failed" err="timeout"'] * 3_000)
+async def test_few_matching_lines_are_exact_in_a_range_of_any_size(
+    stores, monkeypatch, estimating
+):
+    estimating(100)
+    monkeypatch.setattr(scans, "WHOLE_BYTES_MAX", 0)
+    monkeypatch.setattr(scans, "SHARE_BYTES", 20_000)
+    monkeypatch.setattr(counts, "MESSAGES_MAX", 2)
+    flush(stores, shop_lines())
+    stages = '|~ "[05] (paid|is)|disk"'
+    expected = {"order <_> paid": 800, "cart <_> is empty": 399, "disk <_> is slow": 1}
 
-    found = await top_of(stores)
+    assert await top_of(stores, stages, querier=1) == expected
 
-    assert found.keys() == {"failed: no route", "failed: timeout"}
-    assert sum(found.values()) == pytest.approx(LINES, abs=1)
+
+async def test_each_pattern_says_when_it_was_first_and_last_seen(stores):
+    flush(stores, shop_lines())
+    step_ns = (END - START) // LINES
+
+    found = (await insight_of(stores))["patterns"]
+
+    assert [
+        [(int(each[key]) - START) // step_ns for key in ("firstSeen", "lastSeen")]
+        for each in found
+    ] == [[1, LINES - 1], [0, LINES - 3], [300, 300]]
+
+
+@pytest.mark.parametrize("seed", range(4))
+async def test_shapes_give_the_same_keys_as_their_lines(stores, estimating, seed):
+    estimating(LINES)
+    rng = random.Random(seed)
+    flush(stores, rng.choices(mixed_lines(rng, 60), k=1_500))
+
+    assert await top_of(stores) == await top_of(stores, querier=1) != {}

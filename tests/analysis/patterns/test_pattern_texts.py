@@ -4,25 +4,17 @@ import json
 import random
 
 import polars as pl
-import pyarrow as pa
 import pytest
 from fakes.entry_batches import batch_of
 
-from loki_py.analysis.patterns.messages import (
-    framed_messages_of,
-    line_pattern_of,
-    masked,
-    messages_of,
-    unframed,
-)
-from loki_py.analysis.patterns.templates import grouped
+from loki_py.analysis.patterns.line_patterns import line_patterns_of
+from loki_py.logql.messages.masking import framed_messages_of, masked, messages_of
 from loki_py.logql.parser import parse_log_query
 from loki_py.logql.row_test import row_test_of
 
 
 def patterns_of(*lines):
-    parts = unframed(pl.Series(framed_messages_of(pa.array(lines))))
-    return [*map(line_pattern_of, parts["frame"], grouped(parts["masked"]))]
+    return line_patterns_of(framed_messages_of(pl.Series(lines))).to_list()
 
 
 @pytest.mark.parametrize(
@@ -58,11 +50,42 @@ def patterns_of(*lines):
         ),
         (['{"n":1}', '{"n":2}'], '{"n":<_>}'),
         (["[Sun Dec 04] May I", "[Mon Jan 11] May I"], "[<_> <_> <_>] May I"),
+        (["订单123扣款失败", "订单４５扣款失败"], "订单<_>扣款失败"),
+        (["заказ12 за 15мс", "заказ3 за ٧мс"], "заказ<_> за <_>мс"),
+        (["took 15µs for müller1", "took 2ms for bo2"], "took <_> for <_>"),
+        ([f"用户{name}登录成功" for name in "abcd"], "用户<_>登录成功"),
+        (
+            [f"user {name} left" for name in ["张三", "李四", "王五", "ann"]],
+            "user <_> left",
+        ),
+        ([json.dumps(f"😀 да{n}") for n in (1, 2)], r'"\ud83d\ude00 \u0434\u0430<_>"'),
+        ([r'"a \\u0414\\u0410 1"', r'"a \\u0414\\u0410 2"'], r'"a \\u0414\\u0410 <_>"'),
+        (
+            ["\x1b[1;31mERROR\x1b[0m 5 lost", "\x1b[33mERROR\x1b[m 6 lost"],
+            "<_>ERROR<_> <_> lost",
+        ),
+        ([json.dumps("\x1b[31mERROR")], '"<_>ERROR"'),
         (["é " * 300, "é " * 400], "é " * 200 + "<_>"),
     ],
 )
 def test_lines_that_differ_in_numbers_share_a_pattern(lines, pattern):
     assert {*patterns_of(*lines)} == {pattern}
+
+
+def test_sentences_without_spaces_stay_apart_behind_one_header():
+    lines = [
+        f"INFO shop - {text}"
+        for text in ["登录成功", "支付成功", "登录失败", "扣款失败", "网关超时"]
+    ]
+
+    assert patterns_of(*lines) == lines
+
+
+def test_words_with_many_values_become_wildcards_and_rare_messages_stay():
+    lines = [f"user {name} has logged in" for name in ("ann", "bo", "cy", "di", "ed")]
+    rare = ["disk is full, giving up", "user accounts are locked now"]
+
+    assert patterns_of(*lines, *rare) == ["user <_> has logged in"] * 5 + rare
 
 
 def test_dissimilar_lines_get_separate_patterns():
@@ -97,6 +120,7 @@ WORDS = [
     "a", "ab", "b", "1", "12", "a1", "1a", "é", "日本", "<nil>", "<_>", "<", "b>", "",
     " ", "a b", " b=", 'say "a"', '"}', '","b":"', "\\", "a,b", "-", '"msg":"', "\n",
     "\U0010fffd", "\U0010fffc", "%", "|", ":", "n", "Dec", 'msg="',
+    "订单123扣款失败", "\x1b[31m", "\\u043d\\u0435", "\\u003c", "\\ud800", "да1",
 ]  # fmt: skip
 GAPS = [" ", " ", " ", " ", "  ", "\t", ",", "=", "(", '"', "", "\r\n"]
 

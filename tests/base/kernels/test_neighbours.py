@@ -11,11 +11,11 @@ import polars as pl
 import pyarrow as pa
 import pytest
 
-from loki_py.analysis.patterns import messages
 from loki_py.api.query.encode import _printed
 from loki_py.chunks.pack import bloom_filters
 from loki_py.distributor.enrich.levels import LevelDetector
 from loki_py.logql.exec.label_keys import LabelPart, hashes_of, row_hashes, row_keys
+from loki_py.logql.messages import masking as messages
 from loki_py.logql.patterns import parse_line_pattern
 from loki_py.logql.stages import conversions, fields
 from loki_py.logql.stages.search import _KernelNeedle
@@ -132,7 +132,7 @@ KERNELS = {
     "sizes": converted(conversions.sizes_of),
     "messages": lambda lines: messages.messages_of(pl.Series(lines)).to_list(),
     "masked words": lambda lines: messages.masked(pl.Series(lines)).to_list(),
-    "frames": lambda lines: messages.framed_messages_of(column(lines)).to_pylist(),
+    "frames": lambda lines: messages.framed_messages_of(pl.Series(lines)).to_list(),
     "hashes": lambda lines: hashes_of([*map(str.encode, lines)]).tolist(),
     "label hashes": lambda lines: row_hashes(len(lines), label_part(lines)).tolist(),
     "label keys": lambda lines: row_keys(len(lines), label_part(lines)),

@@ -5,9 +5,13 @@ import random
 from fakes.entry_batches import batch_of
 
 from loki_py.analysis.insights.changes import changes_of
+from loki_py.analysis.insights.patterns import top_patterns
 from loki_py.analysis.insights.reservoir import Reservoir
 from loki_py.analysis.insights.sample import sample_of
+from loki_py.analysis.patterns.counts import MessageCounter, Steps
+from loki_py.analysis.patterns.texts import Keys
 from loki_py.logql.parser import parse
+from loki_py.querier.plan.sampling import Extent
 
 S = 1_000_000_000
 NOW, END = 400, 500
@@ -47,3 +51,13 @@ def findings(entries, size=5_000, now_s=END):
     samples = sampled(entries, NOW, END, size), sampled(entries, 0, NOW, size)
     found = changes_of(*samples, changes_max=20, now_ns=now_s * S)
     return [each for each in found if each["significant"]]
+
+
+def patterns(entries, stages=""):
+    """Return the patterns of all entries."""
+    extent = Extent(len(entries), 0, 0, END * S, 1)
+    keys = Keys(parse(ALL + stages))
+    counter = MessageCounter(keys, extent, Steps(0, END * S), None, 1)
+    counter.add(counter.map(batch_of(entries)))
+    counter.collected()
+    return top_patterns(counter.counts, patterns_max=1_000)["patterns"]
