@@ -105,14 +105,6 @@ groups:
           summary: >-
             {{ $labels.instance }} cannot send alerts to {{ $labels.alertmanager }}.
 
-      - alert: LokiPyWebhookFails
-        expr: sum by (instance, webhook) (increase(loki_py_ruler_webhook_failed_total[5m])) > 0
-        for: 10m
-        labels: {severity: critical}
-        annotations:
-          summary: >-
-            {{ $labels.instance }} cannot send alerts to the webhook {{ $labels.webhook }}.
-
       - alert: LokiPySamplesRefused
         expr: |
           sum by (tenant, remote_name) (increase(
@@ -326,6 +318,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Rules cannot be read on {{ $labels.instance }}."
+
+      - alert: LokiPyWebhookFails
+        expr: loki_py_problems{kind="webhook_fails"} > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot send alerts to a webhook; `loki-py status` names it."
 
       - alert: LokiPyTenantsMixed
         expr: max by (job) (loki_py_problems{kind="tenants_mixed"}) > 0

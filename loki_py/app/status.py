@@ -1,7 +1,7 @@
 """Construct the status of a process, its exchange with others, and its metric."""
 
 from collections import Counter
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from importlib.metadata import version as version_of
 
 from prometheus_client import Gauge
@@ -47,6 +47,7 @@ def status_component(
     tenancy_problem: Callable[[], str],
     compactor: Compactor | None,
     rules: RuleStore | None,
+    failing_webhooks: Collection[str],
     reason_not_ready: ReadinessCheck,
     reload_errors: Mapping[str, str],
     accept_loss: Callable[[str], Awaitable[None]],
@@ -60,6 +61,7 @@ def status_component(
         ingester,
         compactor,
         rules,
+        failing_webhooks,
         reason_not_ready,
         reload_errors,
         of_cluster,

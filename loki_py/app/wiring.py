@@ -179,6 +179,7 @@ def wire(
         tenancy.problem,
         compacting.compactor if compacting else None,
         ruler.rules.groups if ruler else None,
+        ruler.webhooks.failing if ruler else (),
         lambda: lifecycle.short_reason(),  # noqa: PLW0108  # it is constructed below
         security.errors,
         LossAcceptance(base, ingesters, deletion, news).accept,

@@ -187,6 +187,12 @@ class Kind(Enum):
         "Correct the rule file, or store the group again. Until then only the rules "
         "that were read from it since the start are evaluated.",
     )
+    WEBHOOK_FAILS = _Texts(
+        "critical",
+        "Alerts cannot be sent",
+        "Read the ruler's log, and correct the receiver or ruler.webhooks. This ends "
+        "with the next alert that it accepts.",
+    )
     TENANTS_MIXED = _Texts(
         "warning",
         "A second tenant is refused",

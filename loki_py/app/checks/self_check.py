@@ -1,7 +1,7 @@
 """Find what is wrong with this process, for the status. Used on one event loop."""
 
 import shutil
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -25,7 +25,7 @@ from loki_py.distributor.rate_limits import Rates
 from loki_py.errors import ObjectNotFound, Unavailable
 from loki_py.ingester.service import Ingester
 from loki_py.model.losses import Loss
-from loki_py.model.problems import Kind
+from loki_py.model.problems import Kind, listed
 from loki_py.model.process_status import CompactorStatus, DiskUsage, ProcessStatus
 from loki_py.model.tenant_loads import RATE, REPORTED_RATIO, STREAMS
 from loki_py.ruler.store import RuleStore
@@ -66,6 +66,7 @@ class SelfCheck:
     ingester: Ingester | None
     compactor: Compactor | None
     rules: RuleStore | None
+    failing_webhooks: Collection[str]
     reason_not_ready: ReadinessCheck
     reload_errors: Mapping[str, str]
     cluster_status: Callable[[], ClusterStatus]
@@ -154,6 +155,8 @@ class SelfCheck:
         texts = (f"{each.path} is {each.used_ratio:.0%} full" for each in full)
         if not (self.ingester and self.ingester.disk_error):
             yield Kind.DISK_NEARLY_FULL, ", ".join(texts)
+        if names := listed([*self.failing_webhooks]):
+            yield Kind.WEBHOOK_FAILS, f"the last request failed for the webhook {names}"
         yield Kind.TENANTS_MIXED, self.tenancy_problem()
         if self.base.workers is not None:
             yield Kind.WORKER_ENDED, self.base.workers.problem()
