@@ -1,7 +1,7 @@
 /** The dialog that makes an alert of the current search, and shows when it would have fired. */
 
 import { isAborted, pointsOf, requestLoki } from "./api.js";
-import { nameOf } from "./chart.js";
+import { largestOf, nameOf, peakOf } from "./chart.js";
 import { mistakeIn } from "./diagnosis.js";
 import { el, showToast, svg } from "./dom.js";
 import { isMetric } from "./logql.js";
@@ -15,7 +15,8 @@ const WINDOWS = ["1m", "5m", "15m", "1h", "6h", "24h"];
 const TRIAL_MS_MAX = 7 * 864e5;
 const TYPING_MS = 300;
 const FIRINGS_MAX = 5;
-const SERIES_MAX = 40;
+/** The shortest window. With longer steps, the chart would leave out lines. */
+const STEP_MS_MAX = 6e4;
 const NAME_CHARS_MAX = 100;
 
 /** Return a select element for [value, text] pairs. */
@@ -152,14 +153,16 @@ async function drawTrial(host, query, options, signal) {
   try {
     const range = rangeOf(options.span);
     range.fromMs = Math.max(range.fromMs, range.toMs - TRIAL_MS_MAX);
+    range.stepMs = Math.min(range.stepMs, STEP_MS_MAX);
     const [tried, { series }] = await Promise.all([
       tryGroup(groupOf(query, { ...options, name: "trial", webhook: "" }), range, signal),
       pointsOf(measureOf(query, options), { ...range, isStrict: true }, signal),
     ]);
     const verdict = tried.fired ? `have fired ${counted(tried.fired, "time")}` : "not have fired";
     host.replaceChildren(
-      chartOf(series.slice(0, SERIES_MAX), tried.alerts, options.threshold, range),
+      chartOf(largestOf(series), tried.alerts, options.threshold, range),
       tried.failed ? el("p.problem", tried.lastError) : el("p", el("b", `It would ${verdict}.`)),
+      tried.fired > FIRINGS_MAX ? el("p.note", `The last ${FIRINGS_MAX}:`) : "",
       el("ul", tried.alerts.slice(-FIRINGS_MAX).map(firingOf)),
     );
   } catch (error) {
@@ -177,8 +180,8 @@ function firingOf({ firedAt, resolvedAt, labels: { alertname: _, ...labels } }) 
 
 /** Return the values, the threshold, and a band for each time that the alert fired. */
 function chartOf(series, alerts, threshold, { fromMs, toMs, stepMs }) {
-  const values = series.flatMap(({ points }) => points.map(([, value]) => value));
-  const finite = values.filter(Number.isFinite);
+  const lowestOf = ({ points }) => -peakOf({ points: points.map(([ms, value]) => [ms, -value]) });
+  const finite = series.flatMap((each) => [lowestOf(each), peakOf(each)]).filter(Number.isFinite);
   const [low, high] = [Math.min(0, threshold, ...finite), Math.max(0, threshold, ...finite)];
   const x = (ms) => (100 * (ms - fromMs)) / (toMs - fromMs);
   const y = (value) => 96 - (92 * (value - low)) / (high - low || 1);

@@ -104,47 +104,38 @@ export const isAborted = (error) => error?.name === "AbortError";
 export const CATEGORIZE_HEADERS = { "X-Loki-Response-Encoding-Flags": "categorize-labels" };
 
 /** Return the entries of a query result or tail frame, sorted by timestamp.
+ * @param {string[]} ids those of all entries, in the order of the response
  * @returns {Entry[]}
  */
-export function entriesOf(streams, isNewestFirst) {
+export function entriesOf(streams, isNewestFirst, ids = []) {
+  let at = 0;
   const entries = streams.flatMap(({ stream, values }) =>
     values.map(([ns, line, categories]) => {
       const { structuredMetadata: metadata = {}, parsed = {} } = categories ?? {};
       const level = levelOf(metadata.detected_level ?? stream.detected_level ?? stream.level);
-      return { ns, line, stream, metadata, parsed, level };
+      return { id: ids[at++], ns, line, stream, metadata, parsed, level };
     }),
   );
   const sign = isNewestFirst ? -1 : 1;
   return entries.sort((a, b) => (a.ns === b.ns ? 0 : a.ns > b.ns ? sign : -sign));
 }
 
-/** Return one page of a log query.
+/** Return one page of a log query; `next` is the `after` of the following page, if there is one.
  * @param {string} query
  * @param {Page} page
  * @param {AbortSignal} [signal]
  */
-export async function linesOf(query, { start, end, limit, isNewestFirst, isStrict }, signal) {
+export async function linesOf(query, { isNewestFirst, isStrict, ...page }, signal) {
   const direction = isNewestFirst ? "backward" : "forward";
-  const params = { query, start, end, limit, direction, ...(isStrict && STRICT) };
+  const params = { query, ...page, direction, ids: "all", ...(isStrict && STRICT) };
   const init = { headers: CATEGORIZE_HEADERS, signal };
   const { data, isPartial } = await responseOf("query_range", params, init);
-  return { entries: entriesOf(data.result, isNewestFirst), stats: data.stats, isPartial };
+  const { result, ids, next, stats } = data;
+  return { entries: entriesOf(result, isNewestFirst, ids), next, stats, isPartial };
 }
 
-/** Return a key that identifies an entry. */
-export const keyOf = ({ ns, line, stream }) => `${ns}\n${JSON.stringify(stream)}\n${line}`;
-
-/** Return the page that follows the `known` entries, omitting entries that are already known. */
-export async function linesAfter(known, query, range, signal) {
-  const last = known.at(-1).ns;
-  // The start is inclusive and the end exclusive; other lines may share the last timestamp.
-  const edge = range.isNewestFirst ? { end: `${BigInt(last) + 1n}` } : { start: last };
-  const found = await linesOf(query, { ...range, ...edge }, signal);
-  const seen = new Set();
-  for (let at = known.length - 1; known[at]?.ns === last; at--) seen.add(keyOf(known[at]));
-  const entries = found.entries.filter((entry) => !seen.has(keyOf(entry)));
-  return { ...found, entries, isLast: found.entries.length < range.limit || !entries.length };
-}
+/** Return the timestamp in an entry's id, and the id as `at`; a link may have only the former. */
+export const placeOf = (id) => ({ ns: id.split("-")[0], at: /-[0-9a-f]{16}$/.test(id) ? id : "" });
 
 /** Return the series of a metric query.
  * @param {string} query
@@ -158,40 +149,65 @@ export async function pointsOf(query, { fromMs, toMs, stepMs, isStrict }, signal
   const series = resultType === "scalar" ? [{ metric: {}, values: [result] }] : result;
   const read = ({ metric, values, value }) => ({
     labels: metric,
-    points: (values ?? [value]).map(([s, number]) => [s * 1e3, Number(number)]),
+    points: (values ?? [value]).map(([s, number]) => [Math.round(s * 1e3), Number(number)]),
   });
   return { series: series.map(read), stats };
 }
 
-/** Return the metric query that counts lines per step, grouped by the labels `by`. */
-export function countingQuery(query, by, stepMs) {
+/** Return a LogQL range. Like a list of lines, it then includes its start instead of its end. */
+const windowOf = (ms, shiftMs = 0) => `[${durationOf(ms)}] offset ${shiftMs * 1e6 + 1}ns`;
+
+/** Return the series of `queryOf(window)` for the whole range, as [{labels, value}]. */
+export async function valuesOf(queryOf, { fromMs, toMs, isStrict = false }, signal) {
+  const query = queryOf(windowOf(toMs - fromMs));
+  const params = { query, time: nsOf(toMs), ...(isStrict && STRICT) };
+  const { result } = await requestLoki("query", params, { signal });
+  return result.map(({ metric, value }) => ({ labels: metric, value: Number(value[1]) }));
+}
+
+/** Return the series of `queryOf(window)` for each step of a range; a point is at its step's end.
+ * @param {TimeRange} range
+ */
+export async function stepsOf(queryOf, range, signal) {
+  const { fromMs, toMs, stepMs } = range;
+  // The store evaluates at multiples of the step, and the range may end within its last step.
+  const shiftMs = (stepMs - (fromMs % stepMs)) % stepMs;
+  const wholeMs = toMs - ((toMs - fromMs) % stepMs);
+  const ends = { fromMs: fromMs + stepMs + shiftMs, toMs: wholeMs + shiftMs, stepMs };
+  const [{ series, stats }, last] = await Promise.all([
+    pointsOf(queryOf(windowOf(stepMs, shiftMs)), ends, signal),
+    wholeMs < toMs ? valuesOf(queryOf, { fromMs: wholeMs, toMs }, signal) : [],
+  ]);
+  for (const point of series.flatMap(({ points }) => points)) point[0] -= shiftMs;
+  const byLabels = new Map(series.map((each) => [JSON.stringify(each.labels), each]));
+  for (const { labels, value } of last) {
+    const key = JSON.stringify(labels);
+    if (!byLabels.has(key)) byLabels.set(key, { labels, points: [] });
+    byLabels.get(key).points.push([wholeMs + stepMs, value]);
+  }
+  return { series: [...byLabels.values()], stats };
+}
+
+/** Return the `queryOf` that counts the lines of a query by a label. */
+export function countingBy(query, name) {
   const { stages = [] } = partsOf(query) ?? {};
   // Group by `__error__` too, so that lines on which a stage fails are also counted.
-  const labels = stages.some(({ tokens }) => tokens[0].text === "|") ? [...by, "__error__"] : by;
-  return `sum by (${labels.join(", ")}) (count_over_time(${logPart(query)} [${durationOf(stepMs)}]))`;
+  const by = stages.some(({ tokens }) => tokens[0].text === "|") ? `${name}, __error__` : name;
+  return (window) => `sum by (${by}) (count_over_time(${logPart(query)} ${window}))`;
 }
 
 /** Return the histogram bars of a query, as [{ms, counts: {error: 3}}]; `ms` is a bar's start. */
 export async function countsOf(query, range, signal) {
   const { fromMs, toMs, stepMs } = range;
-  const counting = countingQuery(query, ["detected_level"], stepMs);
-  const ends = { fromMs: fromMs + stepMs, toMs, stepMs };
-  const { series } = await pointsOf(counting, ends, signal);
+  const { series } = await stepsOf(countingBy(query, "detected_level"), range, signal);
   const bars = [];
   for (let ms = fromMs; ms < toMs; ms += stepMs) bars.push({ ms, counts: {} });
   for (const { labels, points } of series) {
     const level = levelOf(labels.detected_level);
     for (const [endMs, count] of points) {
-      const bar = bars[Math.round((endMs - fromMs) / stepMs) - 1];
-      if (bar) bar.counts[level] = (bar.counts[level] ?? 0) + count;
+      const { counts } = bars[(endMs - fromMs) / stepMs - 1];
+      counts[level] = (counts[level] ?? 0) + count;
     }
   }
   return bars;
-}
-
-/** Return the exact number of lines that match a query in a range; it is never partial. */
-export async function totalOf(query, { fromMs, toMs }) {
-  const counting = countingQuery(query, ["detected_level"], toMs - fromMs);
-  const { result } = await requestLoki("query", { query: counting, time: nsOf(toMs), ...STRICT });
-  return result.reduce((sum, { value }) => sum + Number(value[1]), 0);
 }

@@ -9,19 +9,18 @@ import { listenToEditor, showQuery, typedQuery } from "./editor.js";
 import { ALL, errorSpanOf, isMetric } from "./logql.js";
 import { forgetChoice, isMarked, offerFor, unmark } from "./partial.js";
 import { item, openMenu } from "./popup.js";
-import { showRange } from "./range.js";
+import { resetInvalidRange, showRange } from "./range.js";
 import {
   applyDisplayOptions,
   initialLoad,
   list,
-  readContext,
   readLines,
   rememberPosition,
   restorePosition,
 } from "./reading.js";
 import { translate } from "./search.js";
 import { listenToKeys } from "./shortcuts.js";
-import { addToHistory, go, onChange, state } from "./state.js";
+import { addToHistory, go, onChange, state, VIEWS_OF_A_LINE } from "./state.js";
 import {
   chooseCostLimit,
   clearHistogram,
@@ -43,6 +42,8 @@ let panelsKey = "";
 let session = null;
 let refreshTimer = 0;
 let viewBeforeContext = "lines";
+/** Whether the view shows the result of the current state, whatever the panels show. */
+let isCurrent = false;
 
 /** Maps view names to functions that draw the view and may return the query's statistics.
  * A view without a result stays empty. Its module is loaded on first use. The user may go on
@@ -68,7 +69,7 @@ const VIEWS = {
     if (!signal.aborted) byId("tab-patterns").textContent = `Patterns ${count || ""}`;
   },
   context: async (_, __, signal) => {
-    widen = await readContext(state, signal);
+    widen = await (await import("./context.js")).readContext(state, signal);
   },
   trace: async (query, range, signal) => {
     const { drawTrace } = await import("./trace.js");
@@ -78,15 +79,13 @@ const VIEWS = {
   live: async (query, _, signal) =>
     (await import("./tail.js")).follow(list, byId("tools"), query, signal),
   running: async (_, range, signal) => {
-    const { drawAdminView } = await import("./running.js");
+    const [{ drawAdminView }] = await Promise.all([import("./running.js"), logIn()]);
     signal.throwIfAborted();
     drawAdminView(view, range, signal);
   },
 };
 /** Views that are shown with the panels: the histogram and the sidebar. */
 const VIEWS_WITH_PANELS = ["lines", "table", "graph", "patterns", "changes", "services"];
-/** Views about one line, from which Back returns to the same place in the list. */
-const VIEWS_OF_A_LINE = ["context", "trace"];
 /** The function that loads more lines into the context view; null until that view opens. */
 let widen = null;
 
@@ -110,8 +109,9 @@ async function show({ isFresh = false, preloaded = null } = {}) {
   controller = preloaded?.controller ?? new AbortController();
   const { signal } = controller;
   const [query, name] = [currentQuery(), currentView()];
+  warn(resetInvalidRange());
   draw(name);
-  byId("wrong").hidden = true;
+  isCurrent = false;
   if (lineHost.hidden) list.show([]);
   lineHost.hidden = !isList(name);
   view.hidden = isList(name);
@@ -132,12 +132,13 @@ async function show({ isFresh = false, preloaded = null } = {}) {
     ]);
     const needsPanels = VIEWS_WITH_PANELS.includes(name) && (isFresh || key !== panelsKey);
     if (needsPanels && key !== panelsKey && !(await confirmIfExpensive(query, range, signal)))
-      return clearResults();
+      return cancel();
     // Give the main query a head start, because the histogram query would slow it down.
     const result = preloaded?.result ?? VIEWS[name](query, range, signal);
     await Promise.race([result, new Promise((resolve) => setTimeout(resolve, HEAD_START_MS))]);
     const panels = drawPanels(query, range, signal, needsPanels);
     const stats = await result;
+    isCurrent = !signal.aborted;
     if (isList(name)) applyDisplayOptions();
     if (needsPanels) addToHistory(state.search || state.query);
     if (stats) await drawCost(stats, query, range, signal);
@@ -173,7 +174,9 @@ async function explainEmptyResult(query, range, signal) {
   if (signal.aborted) return;
   [view.hidden, lineHost.hidden, overview.hidden] = [false, true, true];
   // Searching other time ranges is best effort: limits may reject the queries.
-  await hints.explainEmptyResult(view, query, range, refresh, signal).catch(() => {});
+  await hints
+    .explainEmptyResult(view, query, range, { ...session, refresh }, signal)
+    .catch(() => {});
 }
 
 function setBusy(isBusy) {
@@ -199,13 +202,25 @@ function autoRefresh() {
   else refresh();
 }
 
-function clearResults() {
+function clearPanels() {
   controller.abort();
   panelsKey = "";
-  list.show([]);
   clearHistogram();
-  for (const host of [view, overview, byId("fields"), byId("timeline")]) host.replaceChildren();
+  for (const host of [overview, byId("fields")]) host.replaceChildren();
+}
+
+function clearResults() {
+  clearPanels();
+  list.show([]);
+  for (const host of [view, byId("timeline")]) host.replaceChildren();
   unmark();
+}
+
+/** Stop the requests, and remove whatever an earlier query has left on the page. */
+function cancel() {
+  (isCurrent ? clearPanels : clearResults)();
+  const what = isCurrent ? "before its totals were counted" : "and has no result";
+  warn(`The search was cancelled, ${what}. `, link("Run it again", refresh));
 }
 
 async function fail(error) {
@@ -331,9 +346,7 @@ addEventListener("warning", ({ detail }) => warn(detail));
 listenToEditor(runQuery, focusResults);
 byId("skip").addEventListener("click", focusResults);
 listenToKeys({ toggleLive, refresh, openViews, openAlert, leaveView });
-run.addEventListener("click", () =>
-  run.textContent === "Cancel" ? controller.abort() : runQuery(),
-);
+run.addEventListener("click", () => (run.textContent === "Cancel" ? cancel() : runQuery()));
 byId("alert").addEventListener("click", openAlert);
 byId("live").addEventListener("click", toggleLive);
 byId("more").addEventListener("click", openMore);

@@ -1,7 +1,7 @@
 /** "What changed?": new errors, stops, jumps and shifts, compared with the time before. */
 
 import { el, link } from "./dom.js";
-import { estimateOf, insightsOf, percentOf, sampleNote } from "./insights.js";
+import { insightsOf, linesText, percentOf, sampleNote } from "./insights.js";
 import { withMatcher, withStage } from "./logql.js";
 import { summarize } from "./parse.js";
 import { filterButtons, patternText } from "./patterns.js";
@@ -44,7 +44,7 @@ export async function drawChanges(host, query, range, signal) {
       found.map((change) => rowOf(change, query, baseline)),
     );
   const nothing = baseline.lines
-    ? `Nothing stands out against the ${countOf(baseline.lines)} earlier lines.`
+    ? `Nothing stands out against the ${counted(baseline.lines, "earlier line")}.`
     : "There are no earlier lines to compare with.";
   host.replaceChildren(head, changes.length ? listOf(changes) : el("h2", nothing));
   if (weaker.length) {
@@ -114,7 +114,7 @@ function rowOf(change, query, baseline) {
       shareBar("before", change.baselineShare, isSampled),
       el(
         "span.note",
-        `${estimateOf(change.lines, isSampled)} lines, ${countOf(Math.round(change.expectedLines))} expected`,
+        `${linesText(change.lines, isSampled)}, ${countOf(Math.round(change.expectedLines))} expected`,
       ),
     ),
     category !== "stopped" && filterButtons(`this ${kind}`, only, withStage(query, change.exclude)),

@@ -2,7 +2,7 @@
 
 import { el, link, spoken, svg, tableOf } from "./dom.js";
 import { levelOf } from "./levels.js";
-import { clockOf, dayOf, numberOf, ticksOf } from "./time.js";
+import { clockOf, countOf, dayOf, numberOf, ticksOf } from "./time.js";
 
 const [HEIGHT, LEFT, BOTTOM] = [280, 68, 20];
 const SERIES_MAX = 40;
@@ -14,6 +14,21 @@ export const nameOf = (labels, isAlone = true) =>
   Object.entries(labels)
     .map(([name, value]) => `${name}=${value}`)
     .join(" ") || (isAlone ? "result" : "without these labels");
+
+/** Return the highest finite value of a series. */
+export const peakOf = ({ points }) =>
+  Math.max(...points.map(([, value]) => value).filter(Number.isFinite));
+
+/** Return as many series as can be shown, the highest first. */
+export const largestOf = (series) =>
+  series
+    .map((each) => [peakOf(each), each])
+    .sort((a, b) => b[0] - a[0])
+    .slice(0, SERIES_MAX)
+    .map(([, each]) => each);
+
+const cutNote = ({ length }) =>
+  length > SERIES_MAX ? `The largest ${SERIES_MAX} of ${countOf(length)} series. ` : "";
 
 /** Return a sparkline of [[ms, value]] points. */
 export function sparkOf(points, { fromMs, toMs }) {
@@ -43,10 +58,7 @@ export function drawChart(
   { shape = "lines", filtersOf = null, amountOf = null },
 ) {
   if (!series.length) return host.replaceChildren();
-  const largest = ({ points }) =>
-    Math.max(...points.map(([, value]) => value).filter(Number.isFinite));
-  const sorted = series.toSorted((a, b) => largest(b) - largest(a));
-  const shown = sorted.slice(0, SERIES_MAX).map((each, at) => ({
+  const shown = largestOf(series).map((each, at) => ({
     ...each,
     name: each.name ?? nameOf(each.labels, series.length === 1),
     hue: each.labels.detected_level
@@ -64,9 +76,11 @@ export function drawChart(
   const tooltip = el("div.pointed", { hidden: true });
   const frame = el("div.frame", chart, tooltip);
   const times = [];
-  // The server aligns the timestamps of points to multiples of the step.
-  for (let ms = Math.ceil(fromMs / stepMs) * stepMs; ms <= toMs; ms += stepMs) times.push(ms);
-  const x = (ms) => LEFT + ((ms - fromMs) / (toMs - fromMs)) * (width - LEFT - 8);
+  // Points lie on a grid of steps, which need not begin with the range.
+  const [gridMs] = shown[0].points[0];
+  const firstMs = gridMs - Math.floor((gridMs - fromMs) / stepMs) * stepMs;
+  for (let ms = firstMs; ms < toMs + stepMs; ms += stepMs) times.push(ms);
+  const x = (ms) => LEFT + ((ms - fromMs) / (times.at(-1) - fromMs)) * (width - LEFT - 8);
   const redraw = () => {
     width = Math.max(300, host.clientWidth - 28);
     chart.setAttribute("viewBox", `0 0 ${width} ${HEIGHT}`);
@@ -112,8 +126,7 @@ export function drawChart(
   redraw();
   new ResizeObserver(redraw).observe(frame);
   host.replaceChildren(frame, legendOf(shown, redraw, filtersOf, amountOf ?? numberOf));
-  if (series.length > SERIES_MAX)
-    host.append(el("p.note", `The largest ${SERIES_MAX} of ${series.length} series`));
+  if (cutNote(series)) host.append(el("p.note", cutNote(series)));
 }
 
 function niceTop(max) {
@@ -185,19 +198,34 @@ function legendOf(series, redraw, filtersOf, amountOf) {
   return tableOf(["series", "last", "mean", "highest", spoken("filters")], series.map(rowOf));
 }
 
-/** Return the points as a table: a row for each time, the newest first. */
+/** Return the points as a table: a row for each time, the newest first. A download has them all. */
 export function pointTable(series) {
-  const shown = series
-    .slice(0, SERIES_MAX)
-    .map((each) => ({ ...each, values: new Map(each.points) }));
-  const times = [...new Set(shown.flatMap(({ points }) => points.map(([ms]) => ms)))].sort(
-    (a, b) => b - a,
-  );
-  const rows = times
-    .slice(0, ROWS_MAX)
-    .map((ms) => [
-      `${dayOf(ms)} ${clockOf(ms)}`,
-      ...shown.map(({ values }) => (values.has(ms) ? numberOf(values.get(ms)) : "")),
+  const times = [...new Set(series.flatMap(({ points }) => points.map(([ms]) => ms)))];
+  times.sort((a, b) => b - a);
+  const namesOf = (some) => [
+    "time",
+    ...some.map(({ labels }) => nameOf(labels, series.length === 1)),
+  ];
+  const rowsOf = (some, when, timeOf, textOf) => {
+    const columns = some.map(({ points }) => new Map(points));
+    return when.map((ms) => [
+      timeOf(ms),
+      ...columns.map((each) => (each.has(ms) ? textOf(each.get(ms)) : "")),
     ]);
-  return tableOf(["time", ...shown.map(({ labels }) => nameOf(labels, series.length === 1))], rows);
+  };
+  const download = async () => {
+    const rows = rowsOf(series, times, (ms) => new Date(ms).toISOString(), String);
+    (await import("./download.js")).saveTable("values", [namesOf(series), ...rows]);
+  };
+  const shown = largestOf(series);
+  const rows = rowsOf(
+    shown,
+    times.slice(0, ROWS_MAX),
+    (ms) => `${dayOf(ms)} ${clockOf(ms)}`,
+    numberOf,
+  );
+  const newest =
+    times.length > ROWS_MAX && `The newest ${ROWS_MAX} of ${countOf(times.length)} times. `;
+  const note = el("p.note", cutNote(series), newest, link("Download all as CSV", download));
+  return el("div.points", note, tableOf(namesOf(shown), rows));
 }

@@ -27,9 +27,11 @@ const FILTERS = {
 const OPERATOR = /^(=[=~]?|![=~]|[<>]=?)$/;
 const GUARD = /^\|\s*__error__\s*(=\s*""|!=\s*"LabelFilterErr")$/;
 const PARSER = /^\| (json$|logfmt$|regexp )/;
-/** Parts of the filters of patterns; see `analysis/insights/`. */
-const MESSAGE_EDGE = /\(\?:\^\|"\)|\(\?:"\|\$\)/g;
-const NO_ERROR = String.raw`(?i)^\PL*(?:true|false|`;
+const STRING = /"(?:\\.|[^"\\])*"|`[^`]*`/.source;
+const PATTERN_TEST = new RegExp(
+  String.raw`(\w+) ?(!?=) ?pattern\((${STRING})((?:, ?(?:${STRING}))*)\)`,
+  "g",
+);
 
 /** Return the conditions of a query's first selector and its pipeline, in their order.
  * @returns {Condition[]}
@@ -92,7 +94,7 @@ const comparisonsIn = (tokens) =>
   tokens.flatMap(({ kind, text: name, start }, at) => {
     const [op, next, afterNext] = tokens.slice(at + 1, at + 4);
     const last = next?.text === "-" ? afterNext : next;
-    if (kind !== "name" || !OPERATOR.test(op?.text) || !last) return [];
+    if (kind !== "name" || !OPERATOR.test(op?.text) || !last || last.text === "pattern") return [];
     const number = last === next ? last.text : `-${last.text}`;
     const value = last.kind === "string" ? unquote(last.text) : number;
     return { name, op: op.text, value, start, end: last.end };
@@ -100,17 +102,13 @@ const comparisonsIn = (tokens) =>
 
 /** Return the text that a regex matches, with `*` for any text; "" if it is not that simple. */
 export function literalOf(regex) {
-  const body = regex
-    .replace(/^\(\?[is]+\)/, "")
-    .replace(MESSAGE_EDGE, "")
-    .replace(/^(\.\*)?\(\?s:(.*)\)(\.\*)?$/s, "$1$2$3");
+  const body = regex.replace(/^\(\?[is]+\)/, "").replace(/^(\.\*)?\(\?s:(.*)\)(\.\*)?$/s, "$1$2$3");
   if (!/^(\\[\Wb]|\\S\+|\.\*|[^\\.*+?^${}()|[\]])+$/.test(body)) return "";
   return body.replace(/\\S\+|\\(.)|\.\*/g, (_, letter = "*") => (letter === "b" ? "" : letter));
 }
 
 function testName({ name, op, value }) {
-  if (op[1] === "~" && (value === ".+" || value.startsWith(NO_ERROR)))
-    return `has ${(op === "=~") === (value === ".+") ? "" : "no "}${name}`;
+  if (op[1] === "~" && value === ".+") return `has ${op === "=~" ? "" : "no "}${name}`;
   const text = (op[1] === "~" && literalOf(value.replace(PAIR_SIGN, ":"))) || value;
   const [, inner] = (text !== value && /^\*(.+)\*$/s.exec(text)) || [];
   const subject = name === LINE ? "line" : name;
@@ -138,8 +136,16 @@ function filterName(logql) {
       logql,
     )
     .replace(/\w+\0/g, "");
-  return comparisonsIn(tokensOf(text).filter(({ kind }) => kind !== "space")).reduceRight(
-    (each, test) => replaced(each, test, testName(test)),
-    text,
+  return comparisonsIn(tokensOf(text).filter(({ kind }) => kind !== "space"))
+    .reduceRight((each, test) => replaced(each, test, testName(test)), text)
+    .replace(PATTERN_TEST, patternName);
+}
+
+function patternName(_, name, op, first, others) {
+  const text = unquote(first).replace(
+    /<(#|_|\*|\.\.\.|error|color|<)>/g,
+    (_, mark) => ({ error: ": ", color: "", "<": "<" })[mark] ?? "*",
   );
+  const subject = name.startsWith("__") ? "" : `${name} `;
+  return `${subject}${FILTERS[op === "=" ? "|>" : "!>"]} ${text || '""'}${others && " or others"}`;
 }

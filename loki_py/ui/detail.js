@@ -1,14 +1,16 @@
 /** The details of an opened line: its labels, fields, JSON tree and actions. */
 
-import { urlOf } from "./api.js";
+import { linesOf, urlOf } from "./api.js";
 import { copy, el, keys, link, shell, spoken } from "./dom.js";
 import { idIn } from "./ids.js";
-import { ALL, quote, withValue } from "./logql.js";
+import { ALL, quote, selectorOf, withValue } from "./logql.js";
 import { fieldsIn, isBranch, jsonOf } from "./parse.js";
 import { go, pageUrlOf, state } from "./state.js";
 import { rangeOf } from "./time.js";
 
 const CHILDREN_MAX = 200;
+const SEARCHED_CHARS_MAX = 200;
+const ALIKE_MAX = 100;
 
 /** Return the details panel of an opened line. */
 export function detailOf(entry) {
@@ -65,12 +67,15 @@ export const valueFilterButton = (field, value, isIncluded, query = "") =>
   );
 
 function actionsOf(entry, trace) {
-  const around = contextStateOf(entry.stream, entry.ns);
+  const around = contextStateOf(entry);
   return [
-    link(["Show context ", ...keys("c")], () => go(around), { id: "around" }),
-    trace && link("Same trace", () => go({ view: "trace", trace, line: entry.ns })),
+    link(["Show context ", ...keys("c")], () => around.then(go), { id: "around" }),
+    trace &&
+      link("Same trace", async () => go({ view: "trace", trace, line: (await around).line })),
     link(["Copy line ", ...keys("y")], () => copy(entry.line), { id: "copy-line" }),
-    link("Copy link", () => copy(location.origin + pageUrlOf({ ...around, open: "" }))),
+    link("Copy link", async () =>
+      copy(location.origin + pageUrlOf({ ...(await around), open: "" })),
+    ),
     el(
       "span",
       link("As curl", () => copy(curlOf())),
@@ -80,18 +85,23 @@ function actionsOf(entry, trace) {
   ];
 }
 
-/** Return the state that opens the context view of a line. */
-export const contextStateOf = (stream, ns) => ({
-  view: "context",
-  stream: selectorOf(stream),
-  line: ns,
-});
+/** Return the state that opens the context view of a line.
+ * @param {Entry} entry
+ */
+export async function contextStateOf(entry) {
+  entry.id ??= await storedIdOf(entry).catch(() => undefined);
+  return { view: "context", stream: selectorOf(entry.stream), line: entry.id ?? entry.ns };
+}
 
-/** Return the selector of exactly one stream. */
-export const selectorOf = (stream) =>
-  `{${Object.entries(stream)
-    .map(([name, value]) => `${name}=${quote(value)}`)
-    .join(", ")}}`;
+/** Look up a line of a tail, which comes without its id. */
+async function storedIdOf({ ns, stream, line, metadata }) {
+  const text = line.slice(0, SEARCHED_CHARS_MAX).replace(/[\ud800-\udbff]$/, "");
+  const page = { start: ns, end: `${BigInt(ns) + 1n}`, limit: ALIKE_MAX };
+  const { entries } = await linesOf(`${selectorOf(stream)} |= ${quote(text)}`, page);
+  const alike = entries.filter((each) => each.line === line);
+  const isSame = (each) => JSON.stringify(each.metadata) === JSON.stringify(metadata);
+  return (alike.find(isSame) ?? alike[0])?.id;
+}
 
 function queryParams() {
   const { fromMs, toMs } = rangeOf(state);

@@ -10,7 +10,7 @@ import { estimateOf, insightsOf, topValuesOf } from "./insights.js";
 import { ALL, escaped, logPart, partsOf, quote, replaced, unquote } from "./logql.js";
 import { nearestOf } from "./nearest.js";
 import { go } from "./state.js";
-import { counted, countOf, nsOf, numberOf } from "./time.js";
+import { counted, nsOf, numberOf } from "./time.js";
 import { amountsOf } from "./units.js";
 
 /** Each condition costs a query, so those of longer queries are not tried. */
@@ -132,7 +132,7 @@ async function adviceOn(test, context) {
   }
   if (isReachable(field, condition)) {
     const lacking = sample.lines - field.lines;
-    const counts = `${estimateOf(lacking, sample.sampled)} of the ${countOf(sample.lines)} lines`;
+    const counts = `${estimateOf(lacking, sample.sampled)} of the ${counted(sample.lines, "line")}`;
     const coverage = lacking > 0 && el("p", "The field ", name, ` is missing from ${counts}.`);
     return [coverage, await valuesOf(field, test, context), similar];
   }

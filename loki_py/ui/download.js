@@ -4,10 +4,11 @@ import { exportOf, isAborted } from "./api.js";
 import { button, el, showToast } from "./dom.js";
 import { fieldsIn } from "./parse.js";
 import { item, openMenu } from "./popup.js";
-import { countOf } from "./time.js";
+import { counted } from "./time.js";
 
 /** The number of entries that are printed at once. */
 const PAGE = 5_000;
+const OWN_COLUMNS = ["timestamp", "line"];
 
 const entriesOf = (records) => records.map((record) => JSON.parse(record));
 
@@ -29,18 +30,40 @@ export function openDownload(anchor, query, range) {
 }
 
 /** Return a quoted CSV cell that spreadsheets do not evaluate as a formula. */
-export function cellOf(value) {
+function cellOf(value) {
   const text = /^[=+\-@\t\r]/.test(value) && !/^-\d+(\.\d+)?$/.test(value) ? `'${value}` : value;
   return /[",\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
+}
+
+const csvOf = (rows) =>
+  rows.map((row) => `${row.map((cell) => cellOf(String(cell ?? ""))).join(",")}\r\n`);
+
+/** Save rows of texts and numbers as a CSV file. */
+export const saveTable = (name, rows) => saveFile(`${name}.csv`, csvOf(rows));
+
+function saveFile(name, parts) {
+  const href = URL.createObjectURL(new Blob(parts));
+  el("a", { href, download: name }).click();
+  setTimeout(() => URL.revokeObjectURL(href), 6e4);
+}
+
+/** Return an entry's labels, metadata and fields. As in LogQL, a taken name gets `_extracted`. */
+function cellsOf({ line, labels, metadata }) {
+  const cells = Object.create(null);
+  for (let [name, value] of [labels, metadata, fieldsIn(line)].flatMap((each) =>
+    Object.entries(each ?? {}),
+  )) {
+    while (name in cells || OWN_COLUMNS.includes(name)) name += "_extracted";
+    cells[name] = value;
+  }
+  return cells;
 }
 
 /** Format entries as CSV. The first page of entries decides the columns.
  *
  * Fields that first appear on later pages go into the last column, as JSON. */
 function printTable(entries, saved) {
-  const all = entries.map(({ line, labels, metadata }) =>
-    Object.assign({}, fieldsIn(line), labels, metadata),
-  );
+  const all = entries.map(cellsOf);
   const isFirst = !saved.columns;
   saved.columns ??= [...new Set(all.flatMap(Object.keys))].sort();
   const { columns } = saved;
@@ -49,8 +72,8 @@ function printTable(entries, saved) {
     const more = others.length ? JSON.stringify(Object.fromEntries(others)) : "";
     return [entry.timestamp, entry.line, ...columns.map((name) => all[at][name] ?? ""), more];
   });
-  const header = isFirst ? [["timestamp", "line", ...columns, "other fields"]] : [];
-  return [...header, ...rows].map((row) => `${row.map(cellOf).join(",")}\r\n`);
+  const header = isFirst ? [[...OWN_COLUMNS, ...columns, "other fields"]] : [];
+  return csvOf([...header, ...rows]);
 }
 
 async function save(query, range, { end, print }) {
@@ -70,18 +93,14 @@ async function save(query, range, { end, print }) {
     const add = (records) => {
       count += records.length;
       page = page.concat(records);
-      progress.textContent = `${countOf(count)} lines`;
+      progress.textContent = counted(count, "line");
       if (page.length >= PAGE) keep();
     };
     const isPartial = await exportOf(query, range, add, controller.signal);
     keep();
-    const blobUrl = URL.createObjectURL(new Blob(parts));
-    el("a", {
-      href: blobUrl,
-      download: `logs-${new Date(range.fromMs).toISOString().slice(0, 16)}${isPartial ? "-partial" : ""}.${end}`,
-    }).click();
+    const time = new Date(range.fromMs).toISOString().slice(0, 16);
+    saveFile(`logs-${time}${isPartial ? "-partial" : ""}.${end}`, parts);
     if (isPartial) showToast("The file is partial: lines may be missing");
-    setTimeout(() => URL.revokeObjectURL(blobUrl), 6e4);
   } catch (error) {
     showToast(isAborted(error) ? "Stopped" : error.message);
   } finally {

@@ -2,7 +2,7 @@
 
 import { valueFilterButton } from "./detail.js";
 import { button, byId, el, inputById, link } from "./dom.js";
-import { estimateOf, insightsOf, percentOf, sampleNote } from "./insights.js";
+import { insightsOf, linesText, percentOf, sampleNote } from "./insights.js";
 import { ALL, logPart } from "./logql.js";
 import { go, state, storage } from "./state.js";
 import { shortOf } from "./time.js";
@@ -30,6 +30,7 @@ export async function showFields(query, range, signal) {
 export function drawFields(found, query, remark = "") {
   shown = found.fields.slice(0, FIELDS_MAX);
   const opened = openedNames();
+  const cut = shown.length === FIELDS_MAX && `only the ${FIELDS_MAX} most common fields`;
   const group = (title, isLabel) => {
     const own = shown.filter(({ source }) => (source === "label") === isLabel);
     const rows = own.map((field) =>
@@ -38,7 +39,7 @@ export function drawFields(found, query, remark = "") {
     return rows.length ? [el("h2", title), ...rows] : [];
   };
   host.replaceChildren(
-    el("p.note.sample", [remark, sampleNote(found)].filter(Boolean).join(" · ")),
+    el("p.note.sample", [remark, sampleNote(found), cut].filter(Boolean).join(" · ")),
     ...group("Labels", true),
     ...group("Fields", false),
   );
@@ -82,7 +83,7 @@ function fieldRow(field, isOpen, content) {
 /** @param {SampledField} field */
 function valuesOf(field, query, isSampled) {
   const bars = field.values.map(({ value, lines, share }) => {
-    const bar = el("div.value", { title: `${value}\n${estimateOf(lines, isSampled)} lines` });
+    const bar = el("div.value", { title: `${value}\n${linesText(lines, isSampled)}` });
     bar.style.setProperty("--share", `${share * 100}%`);
     bar.append(
       el("b", value),

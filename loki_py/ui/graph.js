@@ -1,7 +1,7 @@
 /** The graph view: a metric query, lines counted by a field, or percentiles of a field. */
 
-import { pointsOf } from "./api.js";
-import { drawChart } from "./chart.js";
+import { pointsOf, stepsOf } from "./api.js";
+import { drawChart, nameOf } from "./chart.js";
 import { mistakeIn } from "./diagnosis.js";
 import { el } from "./dom.js";
 import { countsBy } from "./insights.js";
@@ -11,6 +11,7 @@ import { state } from "./state.js";
 import { counted, durationOf } from "./time.js";
 import { amountsOf } from "./units.js";
 
+const LEVEL = { name: "detected_level", source: "metadata" };
 const PERCENTILES = [99, 90, 50];
 const UNWRAPPED = { duration: "duration", bytes: "bytes" };
 
@@ -28,10 +29,18 @@ export async function drawGraph(host, query, range, signal) {
       host.prepend(await mistakeIn(query, range, signal, { hasLinks: true }));
     return stats;
   }
-  const [name = "detected_level", source = "metadata"] = state.by.split("|").filter(Boolean);
-  const lines = source === "label" || source === "metadata" ? query : withParsers(query);
-  if (state.stat) return drawPercentiles(host, lines, name, range, signal);
-  return drawCounts(host, lines, { name, source }, range, signal);
+  const [field, group] = [state.by, state.stat && state.per].map(fieldOf);
+  const lines = [field, group].some(({ source }) => source === "parsed")
+    ? withParsers(query)
+    : query;
+  if (state.stat) return drawPercentiles(host, lines, field.name, group, range, signal);
+  return drawCounts(host, lines, field.name ? field : LEVEL, range, signal);
+}
+
+/** Return the field that the state has as `name|source`. */
+function fieldOf(text) {
+  const [name, source = "metadata"] = text.split("|");
+  return { name, source };
 }
 
 async function drawCounts(host, query, { name, source }, range, signal) {
@@ -47,20 +56,24 @@ async function drawCounts(host, query, { name, source }, range, signal) {
   return stats;
 }
 
-async function drawPercentiles(host, query, name, range, signal) {
+async function drawPercentiles(host, query, name, group, range, signal) {
   const value = UNWRAPPED[state.stat] ? `${UNWRAPPED[state.stat]}(${name})` : name;
-  const samples = `${logPart(query)} | unwrap ${value} | __error__="" [${durationOf(range.stepMs)}]`;
-  const ends = { ...range, fromMs: range.fromMs + range.stepMs };
+  const samples = `${logPart(query)} | unwrap ${value} | __error__=""`;
+  const queryOf = (rank) => (window) =>
+    `quantile_over_time(${rank / 100}, ${samples} ${window}) by (${group.name})`;
   const results = await Promise.all(
-    PERCENTILES.map((rank) =>
-      pointsOf(`quantile_over_time(${rank / 100}, ${samples}) by ()`, ends, signal),
-    ),
+    PERCENTILES.map((rank) => stepsOf(queryOf(rank), range, signal)),
   );
   const series = results.flatMap((result, at) =>
-    result.series.map(({ points }) => ({ name: `p${PERCENTILES[at]}`, labels: {}, points })),
+    result.series.map(({ labels, points }) => {
+      const title = `p${PERCENTILES[at]}${group.name && ` ${nameOf(labels, false)}`}`;
+      return { name: title, labels, points };
+    }),
   );
+  const filtersOf = (labels) =>
+    legendFilters(query, labels, group.source === "label" && group.name);
   // Never as bars, because those are stacked.
-  drawChart(host, series, range, { amountOf: amountsOf({ name, type: state.stat }) });
+  drawChart(host, series, range, { filtersOf, amountOf: amountsOf({ name, type: state.stat }) });
   if (series.length)
     host.append(
       el("p.note", `Percentiles of the lines with ${name}, for each ${durationOf(range.stepMs)}.`),

@@ -2,7 +2,7 @@
 
 import { linesOf, request, requestLoki } from "./api.js";
 import { diagnose } from "./diagnosis.js";
-import { byId, el, link } from "./dom.js";
+import { el, link } from "./dom.js";
 import { drawFields } from "./fields.js";
 import { ALL, isMetric, logPart, partsOf, tokensOf } from "./logql.js";
 import { refusalsHint } from "./refusals.js";
@@ -60,8 +60,12 @@ async function olderWindow(signal) {
 /** Explain an empty result: a condition removes all lines, or they are elsewhere or were refused.
  * @param {HTMLElement} host
  */
-export async function explainEmptyResult(host, query, range, refresh, signal) {
-  const refused = el("div");
+export async function explainEmptyResult(host, query, range, { refresh, selectors }, signal) {
+  const streams = selectors.flatMap((text, at) => [at ? " or " : "", el("code", text)]);
+  const restriction = selectors.length
+    ? el("p", "You see only the streams that match ", streams, ".")
+    : "";
+  const refused = el("div", restriction);
   refusalsHint(range.fromMs, signal).then(
     (hint) => refused.append(hint),
     () => {},
@@ -76,7 +80,7 @@ export async function explainEmptyResult(host, query, range, refresh, signal) {
       /\b(and|or|not) /.test(state.search) ? el("p", OPERATORS_HINT) : "",
       refused,
     );
-  if (!readsOneRange(query)) return host.replaceChildren(el("h2", "No values here"));
+  if (!readsOneRange(query)) return host.replaceChildren(el("h2", "No values here"), restriction);
   drawEmpty();
   const isEmpty = state.view !== "graph" && !isMetric(query); // a graph can be empty despite lines
   // Limits such as `required_labels` may reject the wider queries.
@@ -107,9 +111,9 @@ export async function explainEmptyResult(host, query, range, refresh, signal) {
       await drawOtherTenants(others, session);
     }
     window = await olderWindow(signal);
-    const none = byId("visible").hidden
-      ? `${tenant ? `The tenant ${tenant}` : "This store"} has no lines yet`
-      : "No lines that you may see";
+    const none = selectors.length
+      ? "No lines that you may see"
+      : `${tenant ? `The tenant ${tenant}` : "This store"} has no lines yet`;
     if (!window) return title.replaceChildren(none);
     document.body.dataset.view = view;
     drawEmpty();

@@ -1,8 +1,8 @@
 /** Client for the insights API, which samples a query's lines: fields, patterns and changes. */
 
-import { countingQuery, pointsOf, requestLoki } from "./api.js";
+import { countingBy, requestLoki, stepsOf, valuesOf } from "./api.js";
 import { escaped, quote, withStage } from "./logql.js";
-import { countOf, nsOf } from "./time.js";
+import { counted, countOf, nsOf } from "./time.js";
 
 const TOP_SERIES = 40;
 
@@ -30,6 +30,10 @@ export async function topValuesOf(query, field, range, signal, limit) {
 /** Format a count, prefixed with `~` if it is an estimate. */
 export const estimateOf = (count, isSampled) => (isSampled ? "~" : "") + countOf(Math.round(count));
 
+/** Like `estimateOf`, with the word `lines`. */
+export const linesText = (count, isSampled) =>
+  (isSampled ? "~" : "") + counted(Math.round(count), "line");
+
 /** Format a fraction as a percentage, prefixed with `~` if it is an estimate. */
 export function percentOf(share, isSampled = false) {
   if (share > 0 && share < 0.001) return "<0.1 %";
@@ -42,20 +46,20 @@ export const sampleNote = ({ sampled, sampleLines, lines }) =>
 
 /** Count a query's lines over time for each value of a label or field.
  *
- * If there are more values than the series limit allows, only the most frequent ones
- * are counted, and `isPartial` is true.
+ * If there are more values than the series limit allows, `isPartial` is true. Only the most
+ * frequent ones are then counted, and the first of those that `also()` resolves to.
  * @param {TimeRange} range
  */
-export async function countsBy(query, name, range, signal) {
-  // Start one step later, because each point covers the step that ends at its timestamp.
-  const ends = { ...range, fromMs: range.fromMs + range.stepMs };
-  const count = (lines) => pointsOf(countingQuery(lines, [name], range.stepMs), ends, signal);
+export async function countsBy(query, name, range, signal, also = async () => []) {
+  const count = (lines) => stepsOf(countingBy(lines, name), range, signal);
   try {
     return { ...(await count(query)), isPartial: false };
   } catch (error) {
     if (!/maximum (number )?of series/.test(error.message)) throw error;
   }
-  const { values } = await topValuesOf(query, name, range, signal, TOP_SERIES);
-  const any = values.map(({ value }) => escaped(value)).join("|");
+  const topOf = (window) => `topk(${TOP_SERIES}, ${countingBy(query, name)(window)})`;
+  const top = (await valuesOf(topOf, range, signal)).map(({ labels }) => labels[name]);
+  const values = [...top, ...(await also()).slice(0, TOP_SERIES)];
+  const any = values.filter(Boolean).map(escaped).join("|");
   return { ...(await count(withStage(query, `| ${name}=~${quote(any)}`))), isPartial: true };
 }

@@ -1,9 +1,9 @@
 /** Login and logout. The token is stored in a cookie that scripts cannot read. */
 
-import { request } from "./api.js";
+import { BASE, request } from "./api.js";
 import { byId, el } from "./dom.js";
 import { openDialog } from "./popup.js";
-import { state } from "./state.js";
+import { noteUser, state } from "./state.js";
 import { settleTenant } from "./tenants.js";
 
 const MESSAGES = {
@@ -25,6 +25,7 @@ export async function logIn() {
       problem = error.status === 401 ? MESSAGES.wrong : error.message;
     }
   }
+  noteUser(session.name ?? "");
   if (session.needs_tenant) await settleTenant(session, sent);
   byId("tenant").hidden = !session.needs_tenant;
   if (state.tenant !== sent) session = await request("session"); // selectors depend on it
@@ -44,7 +45,7 @@ async function askForToken({ login_url: loginUrl }, problem) {
     token,
   ];
   await openDialog("Log in", el("div", form), [["enter", "Log in"]]);
-  return token.value;
+  return token.value.trim();
 }
 
 function showSelectors(selectors) {
@@ -57,8 +58,9 @@ function showSelectors(selectors) {
   byId("alert").hidden = selectors.length > 0; // rules see all streams
 }
 
-/** Delete the session cookie and reload. */
+/** Delete the session cookie and the history, and load the page without its query. */
 export async function logOut() {
   await request("session", {}, { method: "DELETE" });
-  location.reload();
+  noteUser("");
+  location.replace(BASE);
 }

@@ -6,6 +6,12 @@ const TOKEN =
 /** Stages that are complete without an argument. */
 export const PARSERS = ["json", "logfmt", "unpack", "decolorize"];
 
+const RESERVED = [
+  ...PARSERS,
+  ..."or and unless by without bool on ignoring group_left group_right offset".split(" "),
+  ..."regexp pattern line_format label_format unwrap drop keep".split(" "),
+];
+
 /** The query for all lines. */
 export const ALL = '{service_name=~".+"}';
 
@@ -40,6 +46,12 @@ export const isMetric = (query) =>
 /** Return a string as a LogQL string literal. */
 export const quote = (text) =>
   /["\\]/.test(text) && !/[`\p{Cc}]/u.test(text) ? `\`${text}\`` : JSON.stringify(text);
+
+/** Return the selector of the streams that have these labels. */
+export const selectorOf = (labels) =>
+  `{${Object.entries(labels)
+    .map(([name, value]) => `${name}=${quote(value)}`)
+    .join(", ")}}`;
 
 /** Return a regular expression that matches exactly this text. */
 export const escaped = (text) => text.replace(/[.*+?^${}()|[\]\\]/g, "\\$&");
@@ -186,9 +198,17 @@ export function withValue(query, field, value, isIncluded = true) {
 
 /** Return the query with a label filter that joins the [name, value] pairs with `or`. */
 export function withCondition(query, pairs, op) {
-  const condition = `| ${pairs.map(([name, value]) => name + op + quote(value)).join(" or ")}`;
+  const isReserved = (name) => RESERVED.includes(name.toLowerCase());
+  const tests = pairs.map(
+    ([name, value]) => name + (isReserved(name) ? "_" : "") + op + quote(value),
+  );
+  // Only a template can read a label that is named like a keyword.
+  const copies = pairs
+    .filter(([name]) => isReserved(name))
+    .map(([name]) => `| label_format ${name}_="{{.${name}}}"`);
+  const condition = `| ${tests.join(" or ")}`;
   const known = partsOf(query || ALL)?.stages.some(({ text }) => text === condition);
-  return known ? query : withStage(query, condition);
+  return known ? query : withStage(query, [...copies, condition].join(" "));
 }
 
 /** The stage that drops parser errors, so that lines in another format are not rejected. */

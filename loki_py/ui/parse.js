@@ -2,7 +2,7 @@
 
 import { folded } from "./fold.js";
 
-const PAIR = /(?:^|\s)([A-Za-z_@][\w.-]*)=("(?:\\.|[^"\\])*"|[^\s"]*)/g;
+const PAIR = /(?:^|\s)([\w@][\w.-]*)=("(?:\\.|[^"\\])*"|[^\s"]*)/g;
 const LISTED_PAIR = /[,;] [\w.-]+=/g;
 const QUOTED = /="(?:\\.|[^"\\])*"/g;
 const JSON_SCALAR = /"(?:\\.|[^"\\])*"|-?\d[\d.eE+-]*/g;
@@ -56,13 +56,16 @@ export function fieldsIn(line, json = jsonOf(line)) {
   if (json) return Array.isArray(json) ? {} : Object.fromEntries(scalarsOf(json, ""));
   const text = line.slice(0, PARSED_CHARS_MAX);
   const pairs = [...text.matchAll(PAIR)].map(([, name, value]) => [
-    name.replace(/[^\w]/g, "_"),
+    labelOf(name),
     value.startsWith('"') ? unescaped(value) : value,
   ]);
   // In prose, commas separate the pairs, as in `Seat(from=a, to=b)`.
   const listed = text.replace(QUOTED, "=").match(LISTED_PAIR) ?? [];
   return pairs.length > Math.max(1, 2 * listed.length) ? Object.fromEntries(pairs) : {};
 }
+
+/** Return the label that a parser makes of a key. */
+const labelOf = (key) => key.replace(/^(?=\d)|\W/gu, "_");
 
 function unescaped(quoted) {
   try {
@@ -74,7 +77,7 @@ function unescaped(quoted) {
 
 function* scalarsOf(value, prefix, { depth = 0, withArrays = false } = {}) {
   for (const [name, each] of Object.entries(value)) {
-    const path = prefix + name.replace(/[^\w]/g, "_");
+    const path = labelOf(prefix + name);
     if (!isBranch(each)) {
       if (each !== null) yield [path, String(each)];
     } else if (depth < DEPTH_MAX && (withArrays || !Array.isArray(each))) {

@@ -6,6 +6,7 @@ import { estimateOf, insightsOf, percentOf, sampleNote } from "./insights.js";
 import { levelOf } from "./levels.js";
 import { withStage } from "./logql.js";
 import { go } from "./state.js";
+import { clockOf, countOf, dayOf, msOf } from "./time.js";
 
 const PATTERNS_MAX = 100;
 
@@ -15,26 +16,43 @@ const PATTERNS_MAX = 100;
  */
 export async function drawPatterns(host, query, range, signal) {
   const found = await insightsOf("patterns", query, range, signal, { limit: PATTERNS_MAX });
-  const rows = found.patterns.map(
-    ({ pattern, level, lines, share, counts, services, example, filter, exclude }) => [
-      el(
-        "span",
-        { title: example },
-        patternText(pattern),
-        el("span.note.services", services.join(", ")),
-      ),
-      el(`span.key.level-${levelOf(level)}`, estimateOf(lines, found.sampled)),
-      percentOf(share, found.sampled),
-      sparkOf([...counts.entries()], { fromMs: 0, toMs: counts.length - 1 }),
-      filterButtons("this pattern", withStage(query, filter), withStage(query, exclude)),
-    ],
-  );
+  const { patterns, sampled, distinct } = found;
+  const rows = patterns.map((each) => {
+    const [only, without] = [each.filter, each.exclude].map((stages) => withStage(query, stages));
+    const notes = [each.services.join(", "), (sampled ? "~" : "") + seenOf(each)];
+    return [
+      [
+        link(patternText(each.pattern || "(empty)"), () => go({ view: "lines", query: only }), {
+          class: "link pattern",
+          title: each.example,
+        }),
+        el("span.note.services", notes.filter(Boolean).join(" · ")),
+      ],
+      el(`span.key.level-${levelOf(each.level)}`, estimateOf(each.lines, sampled)),
+      percentOf(each.share, sampled),
+      sparkOf([...each.counts.entries()], { fromMs: 0, toMs: each.counts.length - 1 }),
+      filterButtons("this pattern", only, without),
+    ];
+  });
+  const cut =
+    distinct > rows.length && `The ${rows.length} most frequent of ${countOf(distinct)} patterns`;
   const table = el(
     "div.patterns",
+    el("p.note", [cut, sampleNote(found)].filter(Boolean).join(" · ")),
     tableOf(["pattern", "lines", "share", spoken("over time"), spoken("filters")], rows),
   );
-  host.replaceChildren(...(rows.length ? [table, el("p.note", sampleNote(found))] : []));
-  return rows.length;
+  host.replaceChildren(...(rows.length ? [table] : []));
+  return distinct;
+}
+
+/** Return when a pattern was first and last seen; today's times have no date. */
+function seenOf({ firstSeen, lastSeen }) {
+  const [first, last] = [firstSeen, lastSeen]
+    .map(msOf)
+    .map((ms) =>
+      dayOf(ms) === dayOf(Date.now()) ? clockOf(ms) : `${dayOf(ms).slice(5)} ${clockOf(ms)}`,
+    );
+  return first === last ? first : `${first} – ${last}`;
 }
 
 /** Return a pattern with its placeholders dimmed. */

@@ -2,6 +2,8 @@
 
 import { button, el } from "./dom.js";
 
+const OPTIONS_MAX = 200;
+
 /** Open a menu below an element; clicking outside closes it. */
 export function openMenu(anchor, ...children) {
   const menu = el("div.menu", { popover: "auto" }, ...children);
@@ -11,9 +13,13 @@ export function openMenu(anchor, ...children) {
   document.body.append(menu);
   menu.showPopover();
   const place = anchor.getBoundingClientRect();
-  const left = Math.min(place.left, innerWidth - menu.offsetWidth - 8);
-  menu.style.left = `${Math.max(8, left)}px`;
-  menu.style.top = `${Math.min(place.bottom + 4, innerHeight - menu.offsetHeight - 8)}px`;
+  const move = () => {
+    const left = Math.min(place.left, innerWidth - menu.offsetWidth - 8);
+    menu.style.left = `${Math.max(8, left)}px`;
+    menu.style.top = `${Math.min(place.bottom + 4, innerHeight - menu.offsetHeight - 8)}px`;
+  };
+  move();
+  new ResizeObserver(move).observe(menu); // options may arrive later
   menu.querySelector("input, button")?.focus();
   return menu;
 }
@@ -43,10 +49,12 @@ export function choose(anchor, { label, load, onChoose }) {
     const options = await load(typed.value).catch((error) => [{ text: error.message }]);
     if (requestId !== latestRequestId) return;
     const shown = options
-      .slice(0, 200)
+      .slice(0, OPTIONS_MAX)
       .map((option) =>
         item(option.text, () => onChoose(option), option.note && el("span.note", option.note)),
       );
+    if (shown.length === OPTIONS_MAX)
+      shown.push(el("p.note", `Only the first ${OPTIONS_MAX} are listed`));
     list.replaceChildren(...(shown.length ? shown : [el("p.note", "No matches")]));
   };
   let loading = refresh();
@@ -54,7 +62,9 @@ export function choose(anchor, { label, load, onChoose }) {
     loading = refresh();
   });
   typed.addEventListener("keydown", (event) => {
-    if (event.key === "Enter") loading.then(() => list.querySelector("button")?.click());
+    if (event.key !== "Enter") return;
+    event.preventDefault(); // it would also press the anchor, which gets the focus back
+    loading.then(() => list.querySelector("button")?.click());
   });
   const menu = openMenu(anchor, typed, list);
   menu.addEventListener("keydown", moveFocus);

@@ -2,7 +2,7 @@
 
 import { byId, el } from "./dom.js";
 import { item, openMenu } from "./popup.js";
-import { go, state } from "./state.js";
+import { DEFAULTS, go, state } from "./state.js";
 import { clockOf, dayOf, RANGES, rangeName, rangeOf, zoneName } from "./time.js";
 
 const button = byId("range");
@@ -23,13 +23,24 @@ export function showRange() {
   byId("refresh").textContent = `↻ ${state.refresh}`.trim();
 }
 
+/** Replace a range that cannot be shown by the default one; return why, or else "". */
+export function resetInvalidRange() {
+  try {
+    rangeOf(state);
+    return "";
+  } catch (error) {
+    go({ from: DEFAULTS.from, to: DEFAULTS.to }, { replace: true, isQuiet: true });
+    return `${error.message} This is the last hour instead.`;
+  }
+}
+
 /** Set the page's time range to these two timestamps. */
 export const goTo = (fromMs, toMs) => go({ from: String(fromMs), to: String(toMs) });
 
 /** Shift the range back (-1) or forward (1) by half its length. */
 export function shiftRange(by) {
   const { fromMs, toMs } = rangeOf(state);
-  const half = (by * (toMs - fromMs)) / 2;
+  const half = by * Math.round((toMs - fromMs) / 2);
   goTo(fromMs + half, toMs + half);
 }
 
@@ -49,18 +60,22 @@ function open() {
       el("input", { type: "datetime-local", step: 1, value: `${dayOf(ms)}T${clockOf(ms)}` }),
     );
   const [from, to] = [field("From", fromMs), field("To", toMs)];
+  const problem = el("span.problem", { role: "alert" });
   const form = el(
     "form.dates",
     from,
     to,
     el("span.note", zoneName()),
+    problem,
     el("button.primary", "Show"),
   );
   const at = (label) =>
     Date.parse(label.querySelector("input").value + (state.zone === "utc" ? "Z" : ""));
   form.addEventListener("submit", (event) => {
     event.preventDefault();
-    if (at(from) < at(to)) goTo(at(from), at(to));
+    problem.textContent = at(from) < at(to) ? "" : "From must be a time before To.";
+    if (problem.textContent) return;
+    goTo(at(from), at(to));
     menu.hidePopover();
   });
   const choices = RANGES.map((range) => {

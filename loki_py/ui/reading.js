@@ -1,6 +1,6 @@
 /** Loads log lines into the list: the first page at startup, further pages on scroll. */
 
-import { isAborted, keyOf, linesAfter, linesOf, requestLoki } from "./api.js";
+import { isAborted, linesOf, placeOf, requestLoki } from "./api.js";
 import { byId, showToast, warn } from "./dom.js";
 import { LineList } from "./lines.js";
 import { ALL, highlightRegexOf, isMetric, partsOf } from "./logql.js";
@@ -13,7 +13,6 @@ import { countOf, nsOf, rangeOf } from "./time.js";
 const FIRST_LINES = 300;
 const MORE_LINES = 2_000;
 const SORTED_LINES = 5_000;
-const HASHED_CHARS_MAX = 2_000;
 
 /** The line list that the lines, table, context and live views share. */
 export const list = new LineList(byId("lines"));
@@ -27,17 +26,9 @@ async function pageLines(wanted = MORE_LINES) {
   return Math.min(wanted, limits.max_entries_limit_per_query || wanted);
 }
 
-/** Return an entry's id for the URL: its timestamp, plus a hash to break ties. */
-function idOf(entry) {
-  let hash = 0;
-  for (const letter of keyOf(entry).slice(0, HASHED_CHARS_MAX))
-    hash = (Math.imul(hash, 31) + letter.codePointAt(0)) >>> 0;
-  return `${entry.ns}-${hash.toString(36)}`;
-}
-
 list.onOpen = (entry) => {
   if (["lines", "table"].includes(state.view))
-    go({ open: entry ? idOf(entry) : "" }, { replace: true, isQuiet: true });
+    go({ open: entry?.id ?? "" }, { replace: true, isQuiet: true });
 };
 list.onSort = (name) => go({ sort: { [`-${name}`]: name, [name]: "" }[state.sort] ?? `-${name}` });
 
@@ -56,7 +47,7 @@ export function applyDisplayOptions() {
 
 /** The table's columns if the user has not chosen any. */
 let tableColumns = [];
-/** The query whose lines the list shows, and whether more pages can be loaded. */
+/** The query whose lines the list shows, where its next page begins, and its warning. */
 let paging = null;
 /** The list position to restore when the user leaves the context view. */
 let saved = null;
@@ -74,30 +65,28 @@ export async function readLines(query, { fromMs, toMs }, signal) {
     limit,
     isNewestFirst: state.order === "newest",
   };
-  let { entries, stats } = await linesOf(query, page, signal);
-  const [, openNs] = /^(\d+)-/.exec(state.open) ?? [];
-  const isOpened = (entry) => entry.ns === openNs && idOf(entry) === state.open;
-  if (openNs && !isSorted && !entries.some(isOpened)) {
-    const from = await linesOf(query, pageFrom(openNs, page), signal);
+  let found = await linesOf(query, page, signal);
+  const isOpened = (entry) => entry.id === state.open;
+  const opened = placeOf(state.open);
+  if (opened.at && !isSorted && !found.entries.some(isOpened)) {
+    const from = await linesOf(query, { ...pageFrom(opened.ns, page), at: opened.at }, signal);
     if (from.entries.some(isOpened)) {
-      entries = from.entries;
+      found = from;
       showToast("The list begins at the opened line");
     }
   }
-  const isFull = entries.length >= limit;
+  let { entries, next, stats } = found;
   tableColumns = state.view === "table" ? defaultColumns(entries) : [];
+  paging = { query, page, after: next };
   if (isSorted) {
     const name = state.sort.replace(/^-/, "");
     entries = sortedBy(entries, (entry) => cellValue(entry, name), name !== state.sort);
-    if (isFull)
-      warn(
-        `Only the ${state.order} ${countOf(limit)} lines are sorted. Narrow the range or the query to sort all.`,
-      );
+    const warning = `Only the ${state.order} ${countOf(limit)} lines are sorted. Narrow the range or the query to sort all.`;
+    paging = { warning: next && warning };
   }
   list.show(entries, { highlight: highlightRegexOf(query) });
   applyDisplayOptions();
   list.choose(entries.findIndex(isOpened), { isOpen: true });
-  paging = { query, page, hasMore: isFull && !isSorted };
   loadOnScroll(signal);
   return stats;
 }
@@ -112,20 +101,17 @@ function pageFrom(ns, page) {
 
 function loadOnScroll(signal) {
   const own = paging;
+  if (own.warning) warn(own.warning);
   let isLoading = false;
   list.onEnd = async () => {
-    if (isLoading || !own.hasMore || signal.aborted) return;
+    if (isLoading || !own.after || signal.aborted) return;
     isLoading = true;
     try {
-      const next = await linesAfter(
-        list.entries,
-        own.query,
-        { ...own.page, limit: await pageLines() },
-        signal,
-      );
-      own.hasMore = !next.isLast;
+      const page = { ...own.page, after: own.after, limit: await pageLines() };
+      const { entries, next } = await linesOf(own.query, page, signal);
+      own.after = next;
       isLoading = false;
-      list.add(next.entries);
+      list.add(entries);
     } catch (error) {
       if (!isAborted(error)) showToast(error.message);
     }
@@ -151,24 +137,6 @@ export function restorePosition(signal) {
   list.restore(position);
   loadOnScroll(signal);
   return true;
-}
-
-const AROUND_MS = 864e5;
-const AROUND_LINES = 30;
-
-/** Show a line with the lines before and after it in its stream, oldest first. */
-export async function readContext({ stream, line }, signal, limit = AROUND_LINES) {
-  const aroundNs = BigInt(nsOf(AROUND_MS));
-  const [from, to] = [BigInt(line) - aroundNs, BigInt(line) + aroundNs];
-  const [before, after] = await Promise.all([
-    linesOf(stream, { start: `${from}`, end: line, limit, isNewestFirst: true }, signal),
-    linesOf(stream, { start: line, end: `${to}`, limit: limit + 1 }, signal),
-  ]);
-  list.onEnd = () => {};
-  list.show([...before.entries.reverse(), ...after.entries], { highlight: null });
-  list.choose(before.entries.length, { isOpen: false });
-  list.scrollToRow(Math.max(0, before.entries.length - 8));
-  return () => readContext({ stream, line }, signal, limit * 4);
 }
 
 /** The first query, sent before the other modules load; null if `app.js` must send it. */

@@ -1,18 +1,17 @@
 /** The admin view: status, queries, tenants, refused lines, storage, volume, deletes and rules. */
 
-import { pointsOf, request, requestLoki, totalOf } from "./api.js";
+import { countingBy, pointsOf, request, requestLoki, valuesOf } from "./api.js";
 import { nameOf, sparkOf } from "./chart.js";
-import { selectorOf } from "./detail.js";
 import { el, link, showToast, spoken, tableOf } from "./dom.js";
 import { percentOf } from "./insights.js";
-import { ALL, withMatcher } from "./logql.js";
+import { ALL, selectorOf, withMatcher } from "./logql.js";
 import { offerFor } from "./partial.js";
 import { confirmed, openDialog } from "./popup.js";
 import { refusalsOf } from "./refusals.js";
 import { NAMESPACE, removeGroup } from "./rules.js";
 import { go, state } from "./state.js";
 import { ingestersOf, statusOf } from "./status.js";
-import { clockOf, countOf, dayOf, durationOf, nsOf, sizeOf } from "./time.js";
+import { clockOf, counted, countOf, dayOf, durationOf, nsOf, sizeOf } from "./time.js";
 import { queriesOf, tenantsOf } from "./usage.js";
 
 const STREAMS_MAX = 15;
@@ -22,7 +21,7 @@ const note = (text) => el("p.note", text);
 const tableOr = (text, heads, rows) => (rows.length ? tableOf(heads, rows) : note(text));
 
 /** The sections of the admin view. Each loads independently and shows its own access errors. */
-/** @type {Record<string, (range: TimeRange, signal: AbortSignal, redraw: Function) => Promise<any>>} */
+/** @type {Record<string, (range: TimeRange, signal: AbortSignal, redraw: Function, redrawAll: Function) => Promise<any>>} */
 const PARTS = {
   Status: statusOf,
   Queries: queriesOf,
@@ -38,21 +37,25 @@ const PARTS = {
   "Disk of this process": disk,
   "Compactor of this process": compactor,
 };
+const WIDE_PARTS = ["Status", "Queries", "Tenants", "Refused lines"];
 
 /** Draw all sections into `host`. */
 export function drawAdminView(host, range, signal) {
   const parts = Object.entries(PARTS).map(([title, draw]) => {
     const body = el("div", note("…"));
-    const redraw = () =>
-      draw(range, signal, redraw).then(
+    const load = (isLater) =>
+      draw(range, signal, redraw, () => drawAdminView(host, range, signal)).then(
         (content) => body.replaceChildren(...[content].flat()),
         (error) => {
+          // The session was checked just before the first request.
+          if (isLater && error.status === 401) return dispatchEvent(new CustomEvent("logged-out"));
           body.replaceChildren(note(errorMessageOf(error)), offerFor(error));
           body.parentElement.hidden = error.status === 404;
         },
       );
-    redraw();
-    const isWide = [statusOf, queriesOf, tenantsOf, refusalsOf].includes(draw);
+    const redraw = () => load(true);
+    load(false);
+    const isWide = WIDE_PARTS.includes(title);
     return el(
       isWide ? "section.part.wide" : "section.part",
       { "aria-label": title },
@@ -115,7 +118,7 @@ async function volumes({ fromMs, toMs, stepMs }, signal) {
 
 async function labels({ fromMs, toMs }, signal) {
   const series = await requestLoki("series", { start: nsOf(fromMs), end: nsOf(toMs) }, { signal });
-  const counted = series
+  const sized = series
     .map((stream) => [Object.keys(stream).length, stream])
     .sort((a, b) => b[0] - a[0]);
   const values = Object.create(null);
@@ -130,10 +133,10 @@ async function labels({ fromMs, toMs }, signal) {
     .slice(0, 3);
   const most = widest.map(([name, all]) => `${name} (${all.size})`);
   return [
-    el("p", `${countOf(series.length)} streams. Most values: ${most.join(", ")}`),
+    el("p", `${counted(series.length, "stream")}. Most values: ${most.join(", ")}`),
     tableOf(
       ["stream", "labels"],
-      counted.slice(0, 8).map(([count, stream]) => [nameOf(stream), count]),
+      sized.slice(0, 8).map(([count, stream]) => [nameOf(stream), count]),
     ),
   ];
 }
@@ -164,7 +167,7 @@ async function compactor(_, signal) {
   ];
 }
 
-async function rules(_, signal, redraw) {
+async function rules(_, signal, _redraw, redrawAll) {
   const { data } = await request("prometheus/api/v1/rules", {}, { signal });
   const all = data.groups.flatMap((group) =>
     group.rules.map((rule) => ({ ...rule, group: group.name, namespace: group.file })),
@@ -172,10 +175,10 @@ async function rules(_, signal, redraw) {
   const removeAlert = async (name) => {
     if (!(await confirmed("Remove", `the alert ${name}`))) return;
     await removeGroup(name).catch((error) => showToast(error.message));
-    redraw();
+    redrawAll(); // its alerts are gone too
   };
   const rows = all.map((rule) => [
-    rule.name,
+    [rule.name, el("code.note.services", rule.query)],
     rule.group,
     rule.state ?? rule.type,
     rule.lastError || rule.health,
@@ -225,7 +228,7 @@ async function remove(query, { fromMs, toMs }, redraw) {
   const endMs = Math.min(toMs, Date.now());
   try {
     const total = await totalOf(query, { fromMs, toMs: endMs });
-    const text = `${countOf(total)} lines from ${when(fromMs / 1e3)} to ${when(endMs / 1e3)} will be permanently deleted:`;
+    const text = `${counted(total, "line")} from ${when(fromMs / 1e3)} to ${when(endMs / 1e3)} will be permanently deleted:`;
     const what = el("div", el("p", text), el("code", query));
     if (
       (await openDialog("Delete lines", what, [
@@ -234,10 +237,17 @@ async function remove(query, { fromMs, toMs }, redraw) {
       ])) !== "delete"
     )
       return;
-    const [start, end] = [fromMs, endMs].map((ms) => new Date(ms).toISOString());
+    const start = new Date(fromMs).toISOString();
+    const end = new Date(endMs - 1).toISOString().replace("Z", "999999Z"); // it is included
     await requestLoki("delete", { query, start, end }, { method: "POST" });
   } catch (error) {
     showToast(error.message);
   }
   redraw();
+}
+
+/** Return the exact number of lines that match a query in a range; it is never partial. */
+async function totalOf(query, range) {
+  const found = await valuesOf(countingBy(query, "detected_level"), { ...range, isStrict: true });
+  return found.reduce((sum, { value }) => sum + value, 0);
 }

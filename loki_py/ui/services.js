@@ -16,11 +16,12 @@ const HEIGHT = 20;
  */
 export async function drawServices(host, query, range, signal) {
   const onlyErrors = (lines) => withStage(lines, `| ${levelFilter("error")}`);
-  const [all, failed] = await Promise.all(
-    [query, onlyErrors(query)].map((lines) => countsBy(lines, "service_name", range, signal)),
-  );
+  const count = (lines, also) => countsBy(lines, "service_name", range, signal, also);
+  const failing = count(onlyErrors(query)).then(({ series }) => barsByService(series, range));
+  const mostFailing = async () =>
+    [...(await failing)].sort((a, b) => sumOf(b[1]) - sumOf(a[1])).map(([name]) => name);
+  const [all, errorBars] = await Promise.all([count(query, mostFailing), failing]);
   if (!all.series.length) return host.replaceChildren();
-  const errorBars = barsByService(failed.series, range);
   const services = [...barsByService(all.series, range)].map(([name, lines]) => ({
     name,
     lines,
@@ -39,7 +40,9 @@ export async function drawServices(host, query, range, signal) {
     ];
   });
   const table = tableOf(["service", spoken("over time"), "lines", "errors"], rows);
-  const note = all.isPartial && el("p.note", `Only the ${rows.length} busiest services`);
+  const note =
+    all.isPartial &&
+    el("p.note", `Only ${rows.length} services: the busiest, and those with most errors`);
   host.replaceChildren(el("div.overview", table, note));
 }
 

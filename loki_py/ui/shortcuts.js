@@ -24,7 +24,7 @@ export function listenToKeys({ toggleLive, refresh, openViews, openAlert, leaveV
       "open or close a line",
       () => list.choose(list.chosen, { isOpen: list.opened !== list.chosen }),
     ],
-    c: ["show context", withChosen(({ stream, ns }) => go(contextStateOf(stream, ns)))],
+    c: ["show context", withChosen((entry) => contextStateOf(entry).then(go))],
     y: ["copy line", withChosen(({ line }) => copy(line))],
     g: ["first line", () => list.choose(0)],
     G: ["last line", () => list.choose(list.entries.length - 1)],

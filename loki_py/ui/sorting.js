@@ -1,7 +1,8 @@
 /** Orders table cells: numbers, durations and sizes by amount, other text alphabetically. */
 
 const SCALES = {
-  ...{ "": 1, "%": 1, ns: 1e-9, us: 1e-6, µs: 1e-6, ms: 1e-3, s: 1, m: 60, h: 3600 },
+  ...{ "": 1, "%": 1, ns: 1e-9, us: 1e-6, µs: 1e-6, ms: 1e-3, s: 1, m: 60, min: 60 },
+  ...{ h: 3600, d: 86400, w: 604800 },
   ...{
     B: 1,
     kB: 1e3,
@@ -16,9 +17,17 @@ const SCALES = {
 };
 const collator = new Intl.Collator("en", { numeric: true });
 
+const PART = /(\d[\d,]*(?:\.\d+)?(?:e[+-]?\d+)?) ?([a-zA-Zµ%]*)/gy;
+
+/** Return the amount of a text such as `~1,284`, `3 MB/s` or `1m30s`; NaN if it is none. */
 function amountOf(text) {
-  const [, number, unit] = /^[~<]?(-?\d[\d,]*(?:\.\d+)?) ?([a-zA-Zµ%]*)(?:\/s)?$/.exec(text) ?? [];
-  return Number(number?.replaceAll(",", "")) * SCALES[unit];
+  const [, sign, digits] = /^[~<]?(-?)(.*?)(?:\/s)?$/s.exec(text);
+  const parts = [...digits.matchAll(PART)];
+  if (!digits || parts.map(([whole]) => whole).join("") !== digits) return Number.NaN;
+  const amounts = parts.map(
+    ([, number, unit]) => Number(number.replaceAll(",", "")) * SCALES[unit],
+  );
+  return (sign ? -1 : 1) * amounts.reduce((a, b) => a + b);
 }
 
 /** Return the items sorted by their text; items with empty text come last in both directions.

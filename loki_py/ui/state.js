@@ -19,15 +19,20 @@ export const DEFAULTS = {
   by: "",
   /** The type of the field named in `by` if the graph shows percentiles; otherwise empty. */
   stat: "",
+  /** The field by which percentiles are grouped. */
+  per: "",
   shape: "lines",
   /** The id of the line whose details are open. */
   open: "",
-  /** The time and the stream of the line whose context is shown. */
+  /** The id and the stream of the line whose context is shown. */
   line: "",
   stream: "",
   /** The id that the trace view shows; with `line`, in all streams around that time. */
   trace: "",
 };
+
+/** Views about one line, from which Back returns to the same place in the list. */
+export const VIEWS_OF_A_LINE = ["context", "trace"];
 
 /** The current state; `go` replaces it. */
 export let state = read();
@@ -57,10 +62,12 @@ export function pageUrlOf(changes) {
 export function go(updates, { replace = false, isQuiet = false } = {}) {
   const isOtherResult =
     ["query", "from", "to", "tenant"].some((name) => name in updates) && !isQuiet;
+  const isOtherSubject = ("query" in updates || "tenant" in updates) && !isQuiet;
+  const leavesLine = isOtherSubject && VIEWS_OF_A_LINE.includes(state.view);
   const changes = {
     ...(isOtherResult && { open: "" }),
     ...("query" in updates && { search: "" }),
-    ...("query" in updates && state.view === "trace" && { view: "lines", trace: "", line: "" }),
+    ...(leavesLine && { view: "lines", trace: "", line: "", stream: "" }),
     ...updates,
   };
   const address = pageUrlOf(changes);
@@ -114,3 +121,17 @@ export function addToHistory(query) {
 
 /** Return the query history, newest first. */
 export const recentQueries = () => storage.get("history", []);
+
+/** Record who uses this browser; "" after a logout. Another user's history is removed. */
+export function noteUser(name) {
+  try {
+    if ((localStorage.getItem("loki_py/user") ?? name) !== name) {
+      for (const key of Object.keys(localStorage)) {
+        if (/^loki_py\/.*\/history$/s.test(key)) localStorage.removeItem(key);
+      }
+    }
+    localStorage.setItem("loki_py/user", name);
+  } catch {
+    // Without localStorage, there is no history.
+  }
+}

@@ -10,6 +10,7 @@ import { isCheap } from "./reading.js";
 import { go, state, storage } from "./state.js";
 import {
   clockOf,
+  counted,
   countOf,
   dayOf,
   nsOf,
@@ -68,7 +69,7 @@ class Histogram {
     });
     this.chosen = svg("rect.picked", { y: 0, height: HEIGHT, width: 0 });
     this.chart.setAttribute("viewBox", `0 0 ${Math.max(1, bars.length) * 10} ${HEIGHT}`);
-    this.chart.setAttribute("aria-label", `${sumOf(totalsOf(bars))} lines over time`);
+    this.chart.setAttribute("aria-label", `${counted(sumOf(totalsOf(bars)), "line")} over time`);
     this.chart.replaceChildren(this.chosen, ...rects);
     this.scale.replaceChildren(
       ...(bars.length ? [max, max / 2, 0] : []).map((count) =>
@@ -126,9 +127,7 @@ class Histogram {
     const { range } = this;
     this.started = null;
     this.#select(null);
-    if (range && range[0] !== range[1]) {
-      this.onZoom(this.bars[range[0]].ms, this.bars[range[1]].ms + this.stepMs);
-    }
+    if (range) this.onZoom(this.bars[range[0]].ms, this.bars[range[1]].ms + this.stepMs);
   }
 
   #select(range) {
@@ -194,7 +193,7 @@ export async function drawCounts(query, range, signal) {
   const totals = totalsOf(bars[0]);
   const levels = LEVEL_NAMES.filter((level) => totals[level]);
   byId("counts").replaceChildren(
-    el("span", el("b", countOf(sumOf(totals))), " lines"),
+    el("span", el("b", countOf(sumOf(totals))), sumOf(totals) === 1 ? " line" : " lines"),
     ...levels.map((level) => {
       const only = () => go({ query: withStage(state.query, `| ${levelFilter(level)}`) });
       const props = { class: `link key level-${level}`, title: "Only lines of this level" };

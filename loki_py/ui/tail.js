@@ -1,11 +1,11 @@
 /** The live tail: streams new lines over a WebSocket and catches up after a reconnect. */
 
-import { CATEGORIZE_HEADERS, entriesOf, keyOf, linesAfter, linesOf, urlOf } from "./api.js";
+import { CATEGORIZE_HEADERS, entriesOf, linesOf, urlOf } from "./api.js";
 import { mistakeIn } from "./diagnosis.js";
 import { button, el, link, warn } from "./dom.js";
 import { highlightRegexOf } from "./logql.js";
 import { state } from "./state.js";
-import { nsOf, rangeOf } from "./time.js";
+import { countOf, nsOf, rangeOf } from "./time.js";
 
 const LINES_MAX = 20_000;
 const EVICTED_LINES = 5_000;
@@ -20,6 +20,13 @@ const RATE_S = 5;
 const REFUSED =
   "Queries work, but the WebSocket connection for live lines is refused. A proxy in front of the store" +
   " must forward the Upgrade and Connection headers of /loki/api/v1/tail, and keep the Host header.";
+
+/** Lines of a tail have no ids. */
+const keyOf = ({ ns, line, stream }) => `${ns}\n${JSON.stringify(stream)}\n${line}`;
+
+/** The keys of the lines that were last cleared; the backlog of a new tail has them again. */
+let cleared = new Set();
+let clearedOf = "";
 
 /** Knows all lines from `horizon` on that need not be shown again. */
 class Overlap {
@@ -83,7 +90,15 @@ export async function follow(list, bar, query, signal) {
   const overlap = await Overlap.of(query, signal);
   let [refusals, dropped] = [0, 0];
   let [isPaused, wanted, waiting, wasOpen, hasFrames] = [false, "", [], false, false];
+  /** The lines that the list shows if its filter is empty. */
+  let lines = [];
   const arrivals = [];
+  const subject = `${state.tenant}\n${query}`;
+  if (subject !== clearedOf) [cleared, clearedOf] = [new Set(), subject];
+  const clear = () => {
+    cleared = new Set([...cleared, ...lines.splice(0).map(keyOf)].slice(-LINES_MAX));
+    list.show([]);
+  };
   const rate = el("span.note", { role: "status" }, "connecting");
   const gap = el("span.note", { id: "gap", role: "status" });
   const pause = button("Pause", null, { id: "pause", "aria-pressed": "false" });
@@ -92,22 +107,19 @@ export async function follow(list, bar, query, signal) {
     placeholder: "Only lines with…",
     "aria-label": "Only lines with",
   });
-  bar.append(
-    pause,
-    filter,
-    link("Clear", () => list.show([])),
-    rate,
-    gap,
-  );
+  bar.append(pause, filter, link("Clear", clear), rate, gap);
   list.onEnd = () => {};
   list.show([], { highlight: highlightRegexOf(query) });
 
   const isAtEnd = () => list.host.scrollTop + list.host.clientHeight > list.space.offsetHeight - 30;
-  const show = (entries) => {
-    const matching = entries.filter(({ line }) => line.toLowerCase().includes(wanted));
-    const follows = isAtEnd();
-    list.add(matching);
-    if (list.entries.length > LINES_MAX) list.dropFirst(EVICTED_LINES);
+  const isWanted = ({ line }) => line.toLowerCase().includes(wanted);
+  const show = (entries, follows = isAtEnd()) => {
+    lines = lines.concat(entries);
+    list.add(entries.filter(isWanted));
+    if (lines.length > LINES_MAX) {
+      const evicted = lines.splice(0, lines.length - LINES_MAX + EVICTED_LINES);
+      list.dropFirst(evicted.filter(isWanted).length);
+    }
     if (follows) {
       list.draw();
       list.host.scrollTop = list.space.offsetHeight;
@@ -118,8 +130,11 @@ export async function follow(list, bar, query, signal) {
     if (!fresh.length) return;
     overlap.add(fresh);
     arrivals.push([Date.now(), fresh.length]);
-    waiting.push(...fresh);
-    if (waiting.length > LINES_MAX) waiting = waiting.slice(-LINES_MAX);
+    waiting.push(...(cleared.size ? fresh.filter((entry) => !cleared.has(keyOf(entry))) : fresh));
+    if (waiting.length > LINES_MAX) {
+      waiting = waiting.slice(-LINES_MAX);
+      gap.textContent = `Only the last ${countOf(LINES_MAX)} lines of a pause are kept.`;
+    }
     if (!isPaused) show(waiting.splice(0));
   };
   pause.addEventListener("click", () => {
@@ -128,7 +143,11 @@ export async function follow(list, bar, query, signal) {
     pause.textContent = isPaused ? "Resume" : "Pause";
     if (!isPaused) show(waiting.splice(0));
   });
-  filter.addEventListener("input", () => (wanted = filter.value.toLowerCase()));
+  filter.addEventListener("input", () => {
+    wanted = filter.value.toLowerCase();
+    list.show([]);
+    show(lines.splice(0), true);
+  });
   const rateTimer = setInterval(() => {
     while (arrivals[0]?.[0] < Date.now() - RATE_S * 1e3) arrivals.shift();
     const count = arrivals.reduce((sum, [, number]) => sum + number, 0);
@@ -139,12 +158,12 @@ export async function follow(list, bar, query, signal) {
   /** Fetch the lines missed while disconnected; the caller buffers live lines meanwhile. */
   const catchUp = async (start) => {
     const range = { start, end: nsOf(Date.now() + AHEAD_MS), limit: PAGE, isStrict: true };
-    let page = await linesOf(query, range, signal);
-    while (page.entries.length) {
+    let after = "";
+    do {
+      const page = await linesOf(query, { ...range, after }, signal);
       receive(page.entries, true);
-      if (page.isLast) break;
-      page = await linesAfter(page.entries, query, range, signal);
-    }
+      after = page.next;
+    } while (after);
   };
   const open = () => {
     if (signal.aborted) return;

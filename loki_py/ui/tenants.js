@@ -11,8 +11,7 @@ const LINKS_MAX = 20;
 
 export const currentTenant = (session) => state.tenant || session.default_tenant;
 const readsAll = (session) => !session.needs_token || session.tenants.includes("*");
-const switchTo = (session, name) =>
-  go({ tenant: name === session.default_tenant ? "" : name, line: "" });
+const switchTo = (session, name) => go({ tenant: name === session.default_tenant ? "" : name });
 
 /** Make sure that requests have a tenant, and show it. `sent` is the one of the session's request. */
 export async function settleTenant(session, sent) {

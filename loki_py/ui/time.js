@@ -14,12 +14,17 @@ const LONGEST_MS = 30 * UNITS_MS.d;
 /** The lengths of the range picker's preset ranges, which all end now. */
 export const RANGES = ["5m", "15m", "1h", "3h", "6h", "12h", "24h", "2d", "7d", "30d"];
 
-/** Parse `now-1h`, a Unix time in s, ms or ns, or a date; return epoch milliseconds. */
+/** Parse `now-1h`, `today`, `yesterday`, a Unix time in s, ms or ns, or a date; return epoch milliseconds. */
 export function parseTime(text, nowMs = Date.now()) {
   const ago = /^now(?:-(\d+)([smhdw]))?$/.exec(text);
   if (ago) return nowMs - (ago[1] ? Number(ago[1]) * UNITS_MS[ago[2]] : 0);
+  const days = ["today", "yesterday"].indexOf(text);
+  if (days >= 0)
+    return Date.parse(
+      `${dayOf(nowMs - days * UNITS_MS.d)}T00:00${state.zone === "utc" ? "Z" : ""}`,
+    );
   if (/^\d+$/.test(text)) {
-    return Number(text) * 10 ** (text.length <= 10 ? 3 : text.length <= 13 ? 0 : -6);
+    return Math.floor(Number(text) * 10 ** (text.length <= 10 ? 3 : text.length <= 13 ? 0 : -6));
   }
   return Date.parse(text);
 }
@@ -30,7 +35,11 @@ export function parseTime(text, nowMs = Date.now()) {
  * listed lines. */
 export function rangeOf({ from, to }, nowMs = Date.now()) {
   let [fromMs, toMs] = [parseTime(from, nowMs), parseTime(to, nowMs)];
-  if (!(fromMs < toMs)) throw new Error(`the range from ${from} to ${to} is empty`);
+  if (Number.isNaN(fromMs + toMs))
+    throw new Error(
+      `"${Number.isNaN(fromMs) ? from : to}" is no time, such as now-2h, yesterday or 2026-01-31T10:00.`,
+    );
+  if (fromMs >= toMs) throw new Error(`From, ${from}, must be before To, ${to}.`);
   const isWide = (s) => (toMs - fromMs) / s <= 1e3 * BARS_MAX;
   const nice = 1e3 * (STEPS_S.find(isWide) ?? STEPS_S.at(-1));
   if (/now/.test(from + to)) {
@@ -127,8 +136,12 @@ export const countOf = (number) => number.toLocaleString("en");
 /** Return a count with its noun, as `1 line` or `2 lines`. */
 export const counted = (count, noun) => `${countOf(count)} ${noun}${count === 1 ? "" : "s"}`;
 
-/** Return a measured number with four significant digits. */
-export const numberOf = (number) => number.toLocaleString("en", { maximumSignificantDigits: 4 });
+/** Return a measured number with four significant digits, or with all before its point. */
+export const numberOf = (number) =>
+  number.toLocaleString(
+    "en",
+    Math.abs(number) < 1e3 ? { maximumSignificantDigits: 4 } : { maximumFractionDigits: 0 },
+  );
 
 /** Return a duration given in seconds, as `38 ms`. */
 export const spanOf = (s) =>

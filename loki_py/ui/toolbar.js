@@ -57,7 +57,8 @@ function toolsOf(view, query) {
     const label = `${state.stat ? "percentiles of" : "by"} ${state.by.split("|")[0] || "level"} ▾`;
     const by = button(label, () => chooseField(by, query, graph));
     const bars = toggle("Bars", "shape", "bars", "lines");
-    return isMetric(query) ? [bars] : [by, !state.stat && bars];
+    if (isMetric(query)) return [bars];
+    return state.stat ? [by, ...groupingOf(query)] : [by, bars];
   }
   if (!["lines", "table"].includes(view) || isMetric(query)) return [];
   const download = async ({ currentTarget: anchor }) =>
@@ -66,5 +67,18 @@ function toolsOf(view, query) {
     toggle(state.order === "newest" ? "Newest first" : "Oldest first", "order", "oldest", "newest"),
     ...displayToggles,
     button("Download", download, { id: "download" }),
+  ];
+}
+
+/** Return the buttons that choose and remove the field by which percentiles are grouped. */
+function groupingOf(query) {
+  const group = ({ name, source }) => go({ per: `${name}|${source}` });
+  const per = button(`by ${state.per.split("|")[0] || "nothing"} ▾`, () =>
+    chooseField(per, query, group),
+  );
+  return [
+    per,
+    Boolean(state.per) &&
+      button("×", () => go({ per: "" }), { "aria-label": "Remove the grouping" }),
   ];
 }

@@ -1,6 +1,6 @@
 /** The trace view: the lines of one request in all services, in order of time. */
 
-import { entriesOf } from "./api.js";
+import { entriesOf, placeOf } from "./api.js";
 import { el, link } from "./dom.js";
 import { insightsOf } from "./insights.js";
 import { ALL, escaped } from "./logql.js";
@@ -17,16 +17,16 @@ export async function drawTrace(host, list, query, range, signal) {
   host.replaceChildren();
   list.show([]);
   // The filters and the range that led to a line would hide the rest of its request.
-  const ms = msOf(state.line);
+  const ms = msOf(placeOf(state.line).ns);
   const around = { fromMs: ms - AROUND_MS, toMs: ms + AROUND_MS };
-  const { result } = await insightsOf("trace", ms ? ALL : query, ms ? around : range, signal, {
+  const { result, ids } = await insightsOf("trace", ms ? ALL : query, ms ? around : range, signal, {
     id: state.trace,
   });
-  const entries = entriesOf(result, false);
+  const entries = entriesOf(result, false, ids);
   list.onEnd = () => {};
   list.show(entries, { highlight: new RegExp(escaped(state.trace), "gi"), isSearch: false });
   host.replaceChildren(...(entries.length ? timelineOf(entries, list) : notFound()));
-  if (ms) list.choose(entries.findIndex(({ ns }) => ns === state.line));
+  if (ms) list.choose(entries.findIndex(({ id }) => id.startsWith(state.line)));
 }
 
 function notFound() {

@@ -4,6 +4,8 @@ type Labels = Record<string, string>;
 
 /** A log line as the API returns it; `fields` and `summary` cache what was parsed from it. */
 interface Entry {
+  /** Names the stored line. A line of a tail has none. */
+  id?: string;
   ns: string;
   line: string;
   level: string;
@@ -27,6 +29,9 @@ interface Page {
   start: string;
   end: string;
   limit: number;
+  /** The id of the line with which the page begins, or after which it begins. */
+  at?: string;
+  after?: string;
   isNewestFirst?: boolean;
   isStrict?: boolean;
 }

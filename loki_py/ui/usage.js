@@ -2,7 +2,7 @@
 
 import { request } from "./api.js";
 import { el, link, showToast, spoken, tableOf } from "./dom.js";
-import { cellOf } from "./download.js";
+import { saveTable } from "./download.js";
 import { percentOf } from "./insights.js";
 import { confirmed, openDialog } from "./popup.js";
 import { go } from "./state.js";
@@ -139,10 +139,5 @@ async function showServices(tenant, services) {
     go({ tenant, view: "lines" });
 }
 
-function save(tenants) {
-  const rows = [Object.keys(tenants[0]), ...tenants.map(Object.values)];
-  const lines = rows.map((row) => `${row.map((cell) => cellOf(String(cell ?? ""))).join(",")}\r\n`);
-  const href = URL.createObjectURL(new Blob(lines));
-  el("a", { href, download: "tenants.csv" }).click();
-  setTimeout(() => URL.revokeObjectURL(href), 6e4);
-}
+const save = (tenants) =>
+  saveTable("tenants", [Object.keys(tenants[0]), ...tenants.map(Object.values)]);

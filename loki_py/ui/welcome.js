@@ -65,6 +65,7 @@ export function drawWelcome(host, title, refresh) {
     for (const tab of tabs) tab.setAttribute("aria-current", String(tab.textContent === name));
   };
   const sample = async () => {
+    push.disabled = true;
     const nowMs = Date.now();
     const streams = SAMPLE.map(([level, line], at) => ({
       stream: { app: "sample", level },
@@ -79,6 +80,7 @@ export function drawWelcome(host, title, refresh) {
       );
       refresh();
     } catch (error) {
+      push.disabled = false;
       showToast(error.message);
     }
   };

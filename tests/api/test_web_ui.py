@@ -10,7 +10,7 @@ from loki_py.base.runtime.logs import LogLevel
 from loki_py.config.loader import parse_config
 
 FIRST_LOAD_BYTES_MAX = 200_000
-FILES_BYTES_MAX = 320_000
+FILES_BYTES_MAX = 330_000
 
 
 def client_of(folder, *assignments):

@@ -190,7 +190,7 @@ def test_keyboard_shortcuts_open_a_line_and_its_context(open_page):
     page.keyboard.press("c")
 
     expect(page.locator(".row.chosen .head p")).to_have_text(chosen)
-    assert any("timeout" not in line for line in lines_in(page))
+    expect(page.locator(".row").filter(has_not_text="timeout").first).to_be_visible()
     page.reload()
     expect(page.locator(".row.chosen .head p")).to_have_text(chosen)
     page.keyboard.press("Escape")

@@ -132,7 +132,7 @@ def test_exclusion_works_after_a_stage_that_takes_matchers(open_page):
 
     expect(page.locator("#counts b")).to_have_text("11")
     expect(page.locator("span.chip").last).to_contain_text(
-        "does not contain call begun"
+        "does not look like call begun"
     )
 
 

@@ -1,7 +1,5 @@
 """Regular expressions on columns give the same results as RE2."""
 
-# ruff: noqa: RUF001 - look-alike letters are the point
-
 import functools
 
 import polars as pl
