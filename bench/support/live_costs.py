@@ -6,6 +6,7 @@ import re
 import sys
 import tempfile
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from unittest import mock
@@ -36,6 +37,8 @@ SERIES = {
 }
 """For each store and counter, a regular expression for the series to add up."""
 
+PAUSE_BUCKET = r'(?m)^loki_py_event_loop_pause_seconds_bucket\{le="(.+)"\} (\S+)'
+
 METRICS_LAG_S = 1.2
 """The wait for the slowest replica, and for the WAL's metrics."""
 
@@ -54,6 +57,16 @@ def counters_of(nodes: Sequence[Store]) -> dict[str, np.ndarray]:
     return {n: np.array([*map(sum, each)]) for n, each in found.items() if any(each)}
 
 
+def pauses_of(nodes: Sequence[Store]) -> Counter[float]:
+    """Return how many half seconds had a longest pause above each number of ms."""
+    found = Counter()
+    for node in nodes if nodes[0].name == Store.name else ():
+        buckets = re.findall(PAUSE_BUCKET, request(f"{node.url}/metrics").decode())
+        for bound_s, count in buckets:
+            found[float(bound_s) * 1e3] += float(buckets[-1][1]) - float(count)
+    return found
+
+
 @contextlib.contextmanager
 def resources(nodes: Sequence[Store]) -> Iterator[dict]:
     """Yield a dict that is filled on exit with the block's time, CPU and memory."""
@@ -64,6 +77,7 @@ def resources(nodes: Sequence[Store]) -> Iterator[dict]:
     def clocks() -> np.ndarray:
         return np.array([[*map(of, pids)] for of in (cpu_s_of, main_thread_cpu_s_of)])
 
+    pauses = pauses_of(nodes)
     before, begin_s = clocks(), time.monotonic()
     yield figures
     seconds, (cpu_s, loop_s) = time.monotonic() - begin_s, clocks() - before
@@ -74,6 +88,9 @@ def resources(nodes: Sequence[Store]) -> Iterator[dict]:
     figures["anonymous_mib"] = max(each["anonymous_mib"] for each in memories)
     if nodes[0].name == Store.name:
         figures["event_loop_share"] = loop_s.sum() / cpu_s.sum()
+    if later := pauses_of(nodes):
+        # The histogram gives only an upper bound.
+        figures["pause_ms"] = min(ms for ms in later if later[ms] == pauses[ms])
 
 
 @contextlib.contextmanager

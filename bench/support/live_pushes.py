@@ -35,13 +35,15 @@ def summary_of(sent: Sequence[Sent], *, may_refuse: bool = False) -> dict[str, o
     """Return the counts and latencies of pushes, and the first error as `problem`."""
     errors = [each.error for each in sent if each.error]
     failures = [error for error in errors if error.status not in REFUSALS]
-    median_s, p99_s = np.quantile([each.seconds for each in sent], (0.5, 0.99))
+    seconds = [each.seconds for each in sent]
+    median_s, p99_s, p999_s = np.quantile(seconds, (0.5, 0.99, 0.999))
     return {
         "pushes": len(sent) - len(errors),
         "refused": len(errors) - len(failures),
         "failed": len(failures),
         "push_ms": median_s * 1e3,
         "push_p99_ms": p99_s * 1e3,
+        "push_p999_ms": p999_s * 1e3,
         "problem": str(next(iter(failures if may_refuse else errors), "")),
     }
 

@@ -32,6 +32,8 @@ TARGETS = (
     Target("dashboards", "panel_ms", OF_LOKIS, 1, 0.3),
     Target("dashboards", "push_ms", OF_AGENTS, 2, 1.2),
     Target("agents", "push_ms", "", 10, 5),
+    Target("agents", "push_p99_ms", OF_LOKIS, 3, 1.5),
+    *(Target(each, "pause_ms", "", 20, 5) for each in ("agents", "panels", "merge")),
     Target("most_pushes", "pushes_per_s", OF_LOKIS, 1, 2),
     Target("most_pushes", "event_loop_share", "", 0.5, 0.25),
     Target("most_pushes", "busiest_ingester", "", 1.5, 1.2),

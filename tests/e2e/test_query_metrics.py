@@ -1,5 +1,6 @@
 """The metrics of queries, of stored bytes and of the event loop, on a real server."""
 
+import re
 import signal
 import time
 
@@ -68,6 +69,24 @@ def test_stored_bytes_metric_equals_the_total_size_of_the_live_packs(server):
         packs = set(server.data.glob(f"chunks/{tenant}/packs/*/*"))
         live = packs - before or packs
         assert found[f"stored_bytes {tenant}"] == sum(p.stat().st_size for p in live)
+
+
+def test_short_pause_of_a_serving_process_is_counted(server):
+    def long_pauses_count():
+        pattern = r'event_loop_pause_seconds_bucket{le="(?:0.05|\+Inf)"} (\S+)'
+        short, every = map(float, re.findall(pattern, api.get("/metrics").text))
+        return every - short
+
+    def is_counted():
+        server.process.send_signal(signal.SIGSTOP)
+        time.sleep(0.1)
+        server.process.send_signal(signal.SIGCONT)
+        return max(long_pauses_count() for _ in range(20)) > before
+
+    with Api(server.port, "a") as api:
+        before = long_pauses_count()
+
+        assert until(is_counted)
 
 
 def test_pausing_the_process_increases_the_event_loop_lag_metric(server):

@@ -15,6 +15,14 @@ WINDOW_SAMPLES = 20
 LATE_S = 0.002
 """A timer that is later than this has waited for other work, or for the GIL."""
 
+TICK_S = 0.005
+SERVING_RATIO = 0.02
+"""While the loop uses this share of a core, a timer every TICK_S finds its pauses."""
+
+PAUSES_S = tuple(ms / 1e3 for ms in (2, 5, 10, 15, 20, 30, 50, 75, 100, 150, 250, 1000))
+
+_CLOCK_S = 0.001  # the resolution of uvloop's timers
+
 BUSY_RATIO = 0.7
 FREE_CORES_MIN = 0.5
 
@@ -45,9 +53,16 @@ class LoopLag:
 
     def __init__(self, registry: CollectorRegistry) -> None:
         self.load = Load()
-        self._lag = Metrics(registry, "loki_py_").histogram(
+        metrics = Metrics(registry, "loki_py_")
+        self._lag = metrics.histogram(
             "event_loop_lag_seconds", "How late a timer of the event loop fired."
         )
+        self._pause = metrics.histogram(
+            "event_loop_pause_seconds",
+            "The longest pause of the event loop in each half second with requests.",
+            buckets=PAUSES_S,
+        )
+        self._is_serving = False
 
     async def run(self) -> None:
         """Sample the lag periodically until cancelled."""
@@ -56,9 +71,7 @@ class LoopLag:
         while True:
             began, late_count = {each: each() for each in clocks}, 0
             for _ in range(WINDOW_SAMPLES):
-                due_s = clock() + PERIOD_S
-                await asyncio.sleep(PERIOD_S)
-                self._lag.observe(lag_s := max(clock() - due_s, 0))
+                self._lag.observe(lag_s := await self._period())
                 late_count += lag_s > LATE_S
             seconds, loop_s, process_s, idle_s = (
                 each() - began[each] for each in clocks
@@ -69,3 +82,19 @@ class LoopLag:
                 process_s / seconds,
                 min(idle_s / seconds, usable_cores() - process_s / seconds),
             )
+
+    async def _period(self) -> float:
+        """Wait for PERIOD_S and note the longest pause; return how late that ends."""
+        clock = asyncio.get_running_loop().time
+        end_s, cpu_s = clock() + PERIOD_S, time.thread_time()
+        if self._is_serving:
+            longest_s = 0.0
+            while (left_s := end_s - clock()) >= _CLOCK_S:
+                due_s = clock() + min(TICK_S, left_s)
+                await asyncio.sleep(min(TICK_S, left_s))
+                longest_s = max(longest_s, clock() - due_s)
+            self._pause.observe(longest_s)
+        else:
+            await asyncio.sleep(PERIOD_S)
+        self._is_serving = time.thread_time() - cpu_s > SERVING_RATIO * PERIOD_S
+        return max(clock() - end_s, 0)

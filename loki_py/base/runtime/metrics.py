@@ -48,10 +48,12 @@ class Metrics:
     def gauge(self, name: str, text: str, *labels: str) -> Gauge:
         return Gauge(self.prefix + name, text, labels, registry=self.registry)
 
-    def histogram(self, name: str, text: str) -> Histogram:
+    def histogram(
+        self, name: str, text: str, *, buckets: Sequence[float] = _SECONDS
+    ) -> Histogram:
         """Return a histogram of seconds."""
         name = self.prefix + name
-        return Histogram(name, text, buckets=_SECONDS, registry=self.registry)
+        return Histogram(name, text, buckets=buckets, registry=self.registry)
 
 
 _Series = dict[tuple["TenantCounters", tuple[str, ...]], "array[float]"]
