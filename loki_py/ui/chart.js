@@ -126,7 +126,7 @@ export function drawChart(
   redraw();
   new ResizeObserver(redraw).observe(frame);
   host.replaceChildren(frame, legendOf(shown, redraw, filtersOf, amountOf ?? numberOf));
-  if (cutNote(series)) host.append(el("p.note", cutNote(series)));
+  if (cutNote(series)) host.prepend(el("p.note", cutNote(series)));
 }
 
 function niceTop(max) {

@@ -27,6 +27,8 @@ const FILTERS = {
 const OPERATOR = /^(=[=~]?|![=~]|[<>]=?)$/;
 const GUARD = /^\|\s*__error__\s*(=\s*""|!=\s*"LabelFilterErr")$/;
 const PARSER = /^\| (json$|logfmt$|regexp )/;
+/** A search also finds text as JSON escapes it. */
+const OR_ESCAPED = /\(\?:([^|()]+)\|(?:\\\\u\(\?:[0-9a-f|]+\))+\)/g;
 const STRING = /"(?:\\.|[^"\\])*"|`[^`]*`/.source;
 const PATTERN_TEST = new RegExp(
   String.raw`(\w+) ?(!?=) ?pattern\((${STRING})((?:, ?(?:${STRING}))*)\)`,
@@ -102,7 +104,10 @@ const comparisonsIn = (tokens) =>
 
 /** Return the text that a regex matches, with `*` for any text; "" if it is not that simple. */
 export function literalOf(regex) {
-  const body = regex.replace(/^\(\?[is]+\)/, "").replace(/^(\.\*)?\(\?s:(.*)\)(\.\*)?$/s, "$1$2$3");
+  const body = regex
+    .replace(/^\(\?[is]+\)/, "")
+    .replace(OR_ESCAPED, "$1")
+    .replace(/^(\.\*)?\(\?s:(.*)\)(\.\*)?$/s, "$1$2$3");
   if (!/^(\\[\Wb]|\\S\+|\.\*|[^\\.*+?^${}()|[\]])+$/.test(body)) return "";
   return body.replace(/\\S\+|\\(.)|\.\*/g, (_, letter = "*") => (letter === "b" ? "" : letter));
 }

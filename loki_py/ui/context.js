@@ -37,6 +37,8 @@ export async function readContext({ stream, line }, signal, limit = AROUND_LINES
   list.onEnd = () => {};
   list.show(entries, { highlight: null });
   if (!isGone) list.choose(entries.indexOf(own), { isOpen: false });
-  list.scrollToRow(Math.max(0, earlier.entries.length - 8));
+  list.centre(earlier.entries.length);
+  if (own)
+    document.querySelector("#tabs .title").textContent = `Context in ${selectorOf(own.stream)}`;
   return () => readContext({ stream, line }, signal, limit * 4, absent);
 }

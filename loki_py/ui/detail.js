@@ -90,7 +90,9 @@ function actionsOf(entry, trace) {
  */
 export async function contextStateOf(entry) {
   entry.id ??= await storedIdOf(entry).catch(() => undefined);
-  return { view: "context", stream: selectorOf(entry.stream), line: entry.id ?? entry.ns };
+  // A query may drop labels. The context view then finds the stream by the line's id.
+  const stream = Object.keys(entry.stream).length ? selectorOf(entry.stream) : ALL;
+  return { view: "context", stream, line: entry.id ?? entry.ns };
 }
 
 /** Look up a line of a tail, which comes without its id. */

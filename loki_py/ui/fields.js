@@ -34,7 +34,9 @@ export function drawFields(found, query, remark = "") {
   const group = (title, isLabel) => {
     const own = shown.filter(({ source }) => (source === "label") === isLabel);
     const rows = own.map((field) =>
-      fieldRow(field, opened.includes(field.name), () => valuesOf(field, query, found.sampled)),
+      fieldRow(field, opened.includes(field.name), found.sampled, () =>
+        valuesOf(field, query, found.sampled),
+      ),
     );
     return rows.length ? [el("h2", title), ...rows] : [];
   };
@@ -58,7 +60,7 @@ function openedNames() {
 }
 
 /** @param {SampledField} field */
-function fieldRow(field, isOpen, content) {
+function fieldRow(field, isOpen, isSampled, content) {
   const props = {
     class: "column",
     title: "Show as a column",
@@ -68,7 +70,7 @@ function fieldRow(field, isOpen, content) {
   const count = el(
     "span.note",
     { title: "Distinct values in the sample" },
-    shortOf(field.distinct),
+    shortOf(field.distinct) + (isSampled ? "+" : ""),
   );
   const summary = el("summary", el("span", field.name), count);
   const row = el("details", { open: isOpen }, summary);

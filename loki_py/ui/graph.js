@@ -4,7 +4,7 @@ import { pointsOf, stepsOf } from "./api.js";
 import { drawChart, nameOf } from "./chart.js";
 import { mistakeIn } from "./diagnosis.js";
 import { el } from "./dom.js";
-import { countsBy } from "./insights.js";
+import { byTopValues, countsBy } from "./insights.js";
 import { isMetric, logPart, partsOf, withCondition, withMatcher, withParsers } from "./logql.js";
 import { filterButtons } from "./patterns.js";
 import { state } from "./state.js";
@@ -43,6 +43,8 @@ function fieldOf(text) {
   return { name, source };
 }
 
+const cutNote = (name) => el("p.note", `${name} has too many values; these are the most frequent.`);
+
 async function drawCounts(host, query, { name, source }, range, signal) {
   const { series, stats, isPartial } = await countsBy(query, name, range, signal);
   const lacking = series.filter(({ labels }) => state.by && !labels[name]);
@@ -51,18 +53,20 @@ async function drawCounts(host, query, { name, source }, range, signal) {
   drawChart(host, shown, range, { shape: state.shape, filtersOf });
   const count = lacking.flatMap(({ points }) => points).reduce((sum, [, lines]) => sum + lines, 0);
   if (count) host.append(el("p.note", `Left out: ${counted(count, "line")} without ${name}.`));
-  if (isPartial)
-    host.append(el("p.note", `${name} has too many values; these are the most frequent.`));
+  if (isPartial) host.prepend(cutNote(name));
   return stats;
 }
 
 async function drawPercentiles(host, query, name, group, range, signal) {
   const value = UNWRAPPED[state.stat] ? `${UNWRAPPED[state.stat]}(${name})` : name;
-  const samples = `${logPart(query)} | unwrap ${value} | __error__=""`;
-  const queryOf = (rank) => (window) =>
-    `quantile_over_time(${rank / 100}, ${samples} ${window}) by (${group.name})`;
+  const percentileOf = (rank) => (lines) => {
+    const samples = `${logPart(lines)} | unwrap ${value} | __error__=""`;
+    const queryOf = (window) =>
+      `quantile_over_time(${rank / 100}, ${samples} ${window}) by (${group.name})`;
+    return stepsOf(queryOf, range, signal);
+  };
   const results = await Promise.all(
-    PERCENTILES.map((rank) => stepsOf(queryOf(rank), range, signal)),
+    PERCENTILES.map((rank) => byTopValues(percentileOf(rank), query, group.name, range, signal)),
   );
   const series = results.flatMap((result, at) =>
     result.series.map(({ labels, points }) => {
@@ -78,6 +82,7 @@ async function drawPercentiles(host, query, name, group, range, signal) {
     host.append(
       el("p.note", `Percentiles of the lines with ${name}, for each ${durationOf(range.stepMs)}.`),
     );
+  if (results[0].isPartial) host.prepend(cutNote(group.name));
   return results[0].stats;
 }
 

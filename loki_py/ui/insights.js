@@ -44,16 +44,26 @@ export function percentOf(share, isSampled = false) {
 export const sampleNote = ({ sampled, sampleLines, lines }) =>
   sampled ? `~ estimated from ${countOf(sampleLines)} of ${countOf(lines)} lines` : "";
 
-/** Count a query's lines over time for each value of a label or field.
+/** Count a query's lines over time for each value of a label or field; see `byTopValues`. */
+export const countsBy = (query, name, range, signal, also = async () => []) =>
+  byTopValues(
+    (lines) => stepsOf(countingBy(lines, name), range, signal),
+    query,
+    name,
+    range,
+    signal,
+    also,
+  );
+
+/** Return `evaluate(query)`, whose result has a series for each value of a label or field.
  *
  * If there are more values than the series limit allows, `isPartial` is true. Only the most
- * frequent ones are then counted, and the first of those that `also()` resolves to.
+ * frequent ones are then evaluated, and the first of those that `also()` resolves to.
  * @param {TimeRange} range
  */
-export async function countsBy(query, name, range, signal, also = async () => []) {
-  const count = (lines) => stepsOf(countingBy(lines, name), range, signal);
+export async function byTopValues(evaluate, query, name, range, signal, also = async () => []) {
   try {
-    return { ...(await count(query)), isPartial: false };
+    return { ...(await evaluate(query)), isPartial: false };
   } catch (error) {
     if (!/maximum (number )?of series/.test(error.message)) throw error;
   }
@@ -61,5 +71,5 @@ export async function countsBy(query, name, range, signal, also = async () => []
   const top = (await valuesOf(topOf, range, signal)).map(({ labels }) => labels[name]);
   const values = [...top, ...(await also()).slice(0, TOP_SERIES)];
   const any = values.filter(Boolean).map(escaped).join("|");
-  return { ...(await count(withStage(query, `| ${name}=~${quote(any)}`))), isPartial: true };
+  return { ...(await evaluate(withStage(query, `| ${name}=~${quote(any)}`))), isPartial: true };
 }

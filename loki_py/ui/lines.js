@@ -191,6 +191,12 @@ export class LineList {
     }
   }
 
+  /** Scroll a line to the middle. */
+  centre(at) {
+    this.draw();
+    this.host.scrollTop = this.#heights.topOf(at) - this.host.clientHeight / 2;
+  }
+
   #fitOpened() {
     const row = this.#rows.get(this.opened);
     if (!row || row.offsetHeight === this.#heights.of(this.opened)) return;

@@ -31,7 +31,7 @@ export async function drawPatterns(host, query, range, signal) {
       el(`span.key.level-${levelOf(each.level)}`, estimateOf(each.lines, sampled)),
       percentOf(each.share, sampled),
       sparkOf([...each.counts.entries()], { fromMs: 0, toMs: each.counts.length - 1 }),
-      filterButtons("this pattern", only, without),
+      filterButtons("this pattern", only, without, "patterns"),
     ];
   });
   const cut =
@@ -59,13 +59,13 @@ function seenOf({ firstSeen, lastSeen }) {
 export const patternText = (pattern) =>
   pattern.split("<_>").flatMap((part, at) => (at ? [el("span.note", "‹…›"), part] : [part]));
 
-/** Return a + button that runs the query `only`, and a − button that runs the query `without`. */
-export function filterButtons(what, only, without) {
-  const sign = (text, query, label) =>
-    link(text, () => go({ view: "lines", query }), {
-      class: "link pm",
-      "aria-label": label,
-      title: label,
-    });
-  return el("span", sign("+", only, `Only ${what}`), sign("−", without, `Without ${what}`));
+/** Return a + button that lists the query `only`, and a − button that shows `without` in a view. */
+export function filterButtons(what, only, without, view = "lines") {
+  const sign = (text, shown, label) =>
+    link(text, () => go(shown), { class: "link pm", "aria-label": label, title: label });
+  return el(
+    "span",
+    sign("+", { view: "lines", query: only }, `Only ${what}`),
+    sign("−", { view, query: without }, `Without ${what}`),
+  );
 }

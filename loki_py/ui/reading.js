@@ -1,7 +1,7 @@
 /** Loads log lines into the list: the first page at startup, further pages on scroll. */
 
 import { isAborted, linesOf, placeOf, requestLoki } from "./api.js";
-import { byId, showToast, warn } from "./dom.js";
+import { byId, el, link, showToast, warn } from "./dom.js";
 import { LineList } from "./lines.js";
 import { ALL, highlightRegexOf, isMetric, partsOf } from "./logql.js";
 import { cellValue, defaultColumns } from "./parse.js";
@@ -67,17 +67,19 @@ export async function readLines(query, { fromMs, toMs }, signal) {
   };
   let found = await linesOf(query, page, signal);
   const isOpened = (entry) => entry.id === state.open;
+  let cut = null;
   const opened = placeOf(state.open);
   if (opened.at && !isSorted && !found.entries.some(isOpened)) {
     const from = await linesOf(query, { ...pageFrom(opened.ns, page), at: opened.at }, signal);
     if (from.entries.some(isOpened)) {
       found = from;
-      showToast("The list begins at the opened line");
+      const top = link(`Show the ${state.order} lines`, () => go({ open: "" }));
+      cut = el("span", "The list begins at the opened line. ", top);
     }
   }
   let { entries, next, stats } = found;
   tableColumns = state.view === "table" ? defaultColumns(entries) : [];
-  paging = { query, page, after: next };
+  paging = { query, page, after: next, warning: cut };
   if (isSorted) {
     const name = state.sort.replace(/^-/, "");
     entries = sortedBy(entries, (entry) => cellValue(entry, name), name !== state.sort);

@@ -27,6 +27,7 @@ export const QUANTITIES = [
 ];
 /** What stands between a name and its value, in JSON or in logfmt. */
 export const PAIR_SIGN = String.raw`"?\s*[:=]\s*"?`;
+const NOT_ASCII = /[\u0080-\uffff]+/g;
 const SELECTOR = /\{\s*([A-Za-z_]\w*\s*(=|!=|=~|!~)|\}|$)/;
 const AGGREGATION =
   /^(\w+_over_time|(bytes_)?rate(_counter)?|sum|avg|min|max|count|std(dev|var)|(approx_)?topk|bottomk|sort(_desc)?|label_replace|vector|variants)\s*(\(|(by|without)\s*\()/i;
@@ -185,13 +186,28 @@ function regexOf({ text, name, op, value }) {
   // Match `name:value` as JSON or logfmt text. Field names are known only from a sample of lines,
   // so `name` may be a rare field that the sample missed.
   const isPair = op === ":" || op === "=";
-  return isPair ? escaped(name) + PAIR_SIGN + escaped(value) : escaped(text);
+  return isPair ? spelled(name) + PAIR_SIGN + spelled(value) : spelled(text);
+}
+
+/** Return the regex of a text as it is, and as JSON writes it with `\uXXXX`, in either case. */
+function spelled(text) {
+  const hexOf = (unit) => unit.charCodeAt(0).toString(16).padStart(4, "0");
+  const escapeOf = (unit) => {
+    const cases = [unit, unit.toLowerCase(), unit.toUpperCase()].filter(
+      ({ length }) => length === 1,
+    );
+    return `\\\\u(?:${[...new Set(cases.map(hexOf))].join("|")})`;
+  };
+  return escaped(text).replace(
+    NOT_ASCII,
+    (run) => `(?:${run}|${run.split("").map(escapeOf).join("")})`,
+  );
 }
 
 /** Return the filter for lines with any of the terms, or without a single negated term. */
 function lineFilter(terms) {
   const [{ text, isNegated }] = terms;
-  if (terms.length === 1 && text.toLowerCase() === text.toUpperCase()) {
+  if (terms.length === 1 && text.toLowerCase() === text.toUpperCase() && !text.match(NOT_ASCII)) {
     return `${isNegated ? "!=" : "|="} ${quote(text)}`;
   }
   return `${isNegated ? "!~" : "|~"} ${quote(`(?i)${terms.map(regexOf).join("|")}`)}`;

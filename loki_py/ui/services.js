@@ -43,7 +43,7 @@ export async function drawServices(host, query, range, signal) {
   const note =
     all.isPartial &&
     el("p.note", `Only ${rows.length} services: the busiest, and those with most errors`);
-  host.replaceChildren(el("div.overview", table, note));
+  host.replaceChildren(el("div.overview", note, table));
 }
 
 const sumOf = (counts) => counts.reduce((sum, count) => sum + count, 0);

@@ -24,6 +24,9 @@ const REFUSED =
 /** Lines of a tail have no ids. */
 const keyOf = ({ ns, line, stream }) => `${ns}\n${JSON.stringify(stream)}\n${line}`;
 
+const unescaped = (line) =>
+  line.replace(/\\u([0-9a-f]{4})/gi, (_, hex) => String.fromCharCode(Number.parseInt(hex, 16)));
+
 /** The keys of the lines that were last cleared; the backlog of a new tail has them again. */
 let cleared = new Set();
 let clearedOf = "";
@@ -112,7 +115,7 @@ export async function follow(list, bar, query, signal) {
   list.show([], { highlight: highlightRegexOf(query) });
 
   const isAtEnd = () => list.host.scrollTop + list.host.clientHeight > list.space.offsetHeight - 30;
-  const isWanted = ({ line }) => line.toLowerCase().includes(wanted);
+  const isWanted = ({ line }) => !wanted || unescaped(line).toLowerCase().includes(wanted);
   const show = (entries, follows = isAtEnd()) => {
     lines = lines.concat(entries);
     list.add(entries.filter(isWanted));

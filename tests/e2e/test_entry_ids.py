@@ -85,7 +85,7 @@ def test_pages_have_each_entry_once_while_it_is_flushed_and_merged(
 
 def test_id_names_the_stored_entry_whatever_the_query_shows(api):
     push(api, [(0, f"line {n}") for n in range(400)] + [(1, "later")])
-    [wanted], _ = page(api, ALL + '|= "line 250" | line_format "x" | drop app')
+    [wanted], _ = page(api, ALL + '|= "line 250" | line_format "x" | keep a')
     api.flush()
 
     following, _ = page(api, at=wanted, limit=2, direction="forward")

@@ -58,7 +58,7 @@ def wait_until_idle(page):
 @pytest.mark.parametrize("way", ["Show context", "Copy link"])
 def test_context_marks_the_opened_line_among_many_of_its_second(show, store, way):
     push(store, [({"app": show.app, "pod": "other"}, numbered(100, first=1_000))])
-    page = show(numbered(200), ' |= "line 137;" | line_format "found"')
+    page = show(numbered(200), ' |= "line 137;" | line_format "found" | keep a')
     page.locator(".row").click()
 
     page.get_by_role("button", name=way).click()
@@ -69,7 +69,9 @@ def test_context_marks_the_opened_line_among_many_of_its_second(show, store, way
     expect(page.locator(".row.chosen")).to_contain_text("line 137;")
     expect(page.locator('.row[aria-posinset="30"]')).to_contain_text("line 136;")
     expect(page.locator('.row[aria-posinset="32"]')).to_contain_text("line 138;")
+    expect(page.locator('.row[aria-posinset="40"]')).to_be_in_viewport()
     expect(page.locator(".row.chosen")).to_have_attribute("aria-setsize", "61")
+    expect(page.locator("#tabs .title")).to_contain_text(show.app)
 
 
 def test_context_of_a_live_line_marks_it_too(show):
@@ -194,7 +196,41 @@ def test_service_with_errors_is_shown_among_too_many(store, open_page):
     page = open_page(query='{zone="z"}', view="services", **RANGE)
 
     expect(page.locator("#view tbody tr").first).to_have_text("quiet11")
-    expect(page.locator("#view .note")).to_contain_text("Only 41 services")
+    expect(page.get_by_text("Only 41 services")).to_be_in_viewport()
+
+
+def test_percentiles_of_too_many_groups_are_those_of_the_most_frequent(show):
+    lines = [(AT + n, f"user=u{n} took=1ms") for n in range(600)]
+
+    page = show(
+        lines, view="graph", by="took|parsed", stat="duration", per="user|parsed"
+    )
+
+    expect(page.locator("#view")).to_contain_text("user has too many values")
+
+
+def test_reloaded_list_says_that_it_begins_at_the_opened_line(show):
+    page = show(numbered(400), order="oldest")
+    page.locator(".row").first.click()
+
+    page.goto(page.url.replace("order=oldest", "order=newest"))
+
+    expect(page.locator(".row.open")).to_contain_text("line 0;")
+    page.get_by_role("button", name="Show the newest lines").click()
+    expect(page.locator('.row[aria-posinset="1"]')).to_contain_text("line 399;")
+
+
+@pytest.mark.parametrize("word", ["库存不足", "привет", "😀"])
+def test_search_finds_a_word_that_json_has_escaped(show, word):
+    text = f"a {word.title()} 1"
+    page = show([(AT, text), (AT, json.dumps({"msg": text})), (AT, "other")])
+    expect(page.locator(".row")).to_have_count(3)
+
+    search(page, f'{{app="{show.app}"}} {word}')
+
+    expect(page.locator(".row mark")).to_have_count(2)
+    expect(page.locator(".row")).to_have_count(2)
+    expect(page.locator("#chips")).to_contain_text(f"contains {word}")
 
 
 def test_trial_of_an_alert_shows_the_peak_of_a_short_burst(show):
@@ -238,7 +274,7 @@ def test_table_on_a_phone_has_values_below_their_headings(browser, store):
 
     cells = page.locator('.row[aria-posinset="1"] .cell')
     expect(cells).to_have_text(["202", "2ms"])
-    wait_until_idle(page)
+    expect(page.locator("#tenant")).to_be_visible()  # the layout is then complete
     row = page.locator('.row[aria-posinset="1"]').bounding_box()
     for cell, head in zip(cells.all(), page.locator(".heads .cell").all(), strict=True):
         box = cell.bounding_box()
@@ -257,6 +293,8 @@ def test_pattern_leads_to_its_lines_and_a_cut_list_says_so(show):
     first = page.locator("#view tbody tr").first
     expect(first).to_contain_text(re.compile(r"\d\d:\d\d:00 – .*\d\d:\d\d:09"))
     assert violations(page) == []
+    page.get_by_label("Without this pattern").nth(1).click()
+    expect(page.locator("#view")).to_contain_text("100 most frequent of 105 patterns")
     first.locator(".pattern").click()
 
     expect(page.locator("#counts")).to_contain_text("10 lines")

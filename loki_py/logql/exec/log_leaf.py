@@ -127,7 +127,7 @@ class LogEvaluator:
         self._categorize = categorize
         self._tables = StreamTables()
         self._filtering, self._whole = compiled.filtering, compiled.whole
-        self.columns = replace(self._whole.columns, line=True)
+        self.columns = self._whole.columns.whole()  # an id needs all metadata
         self._held: list[EntryBatch] = []
         self._rows = _NO_ROWS
         self._held_rows = 0
