@@ -6,7 +6,7 @@ generations are waiting, `room` makes pushes wait, and then refuses them.
 """
 
 import asyncio
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 import numpy as np
@@ -14,6 +14,7 @@ import numpy.typing as npt
 
 from loki_py.base.encoding.checksum import Buffer
 from loki_py.base.encoding.string_views import as_views
+from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.base.runtime.clock import new_ulid
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.scheduler import BackgroundJob
@@ -26,6 +27,7 @@ from loki_py.errors import CorruptData, Overloaded
 from loki_py.ingester.blocks.store import BlockStore, LocalFile, TenantPart
 from loki_py.ingester.head.fragments import SelectedStreams, all_of
 from loki_py.ingester.head.generation import SEALED_MAX, Generation, IngesterState
+from loki_py.ingester.head.head import Staged
 from loki_py.ingester.head.rows import HeadRows
 from loki_py.ingester.head.stream_table import Refs, TenantStreams
 from loki_py.ingester.metrics import IngesterMetrics
@@ -61,21 +63,32 @@ class CutResult:
 
 
 def snapshots_of(
-    generation: Generation, tables: dict[str, TenantStreams]
-) -> list[HeadSnapshot]:
-    """Return snapshots of a generation's heads, sorted by tenant.
+    generation: Generation,
+    tables: dict[str, TenantStreams],
+    copies: Mapping[str, EntryBatch],
+) -> Iterator[HeadSnapshot]:
+    """Yield snapshots of a sealed generation's heads, sorted by tenant.
 
     Called on the thread that changes the tables, so that the cut can run concurrently.
+
+    Args:
+        copies: the staged rows of some tenants; see `Head.index_staged`.
     """
-    snapshots = []
     for tenant, head in sorted(generation.heads.items()):
-        head.index_staged()
+        head.index_staged(copies.get(tenant))
         if len(refs := head.refs()):
             wanted = all_of(refs, tables[tenant])
             fingerprints = tables[tenant].fingerprints[wanted.refs]
-            held = head.held(merged=False)
-            snapshots.append(HeadSnapshot(tenant, wanted, held, fingerprints))
-    return snapshots
+            yield HeadSnapshot(tenant, wanted, head.held(merged=False), fingerprints)
+
+
+def _copies_of(staged: Mapping[str, Staged]) -> dict[str, EntryBatch]:
+    copies = {}
+    for tenant, own in staged.items():
+        checkpoint()
+        if own.ranges:
+            copies[tenant] = own.copied()
+    return copies
 
 
 def encode_generation(
@@ -113,8 +126,8 @@ ROOM_WAIT_SECONDS_MAX = 10.0
 
 RETRY_SECONDS = 1.0
 
-INDEXED_AT_ONCE_MAX = 256
-"""A cut lets the event loop run after indexing this many staged pushes of heads."""
+INDEXED_AT_ONCE_MAX = 4
+"""A cut lets the event loop run after it has indexed this many heads."""
 
 log = logger_of("ingester")
 
@@ -239,15 +252,16 @@ class Cutter:
         return True
 
     async def _cut(self, generation: Generation) -> None:
-        indexed_count = 0
-        for head in generation.heads.values():
-            indexed_count += head.index_staged()
-            if indexed_count >= INDEXED_AT_ONCE_MAX:
-                indexed_count = 0
-                await asyncio.sleep(0)
-        snapshots = snapshots_of(generation, self._state.tables)
-        result = CutResult()
         background = BackgroundJob(is_urgent=lambda: len(self._state.sealed) > 1)
+        staged = {tenant: head.staged() for tenant, head in generation.heads.items()}
+        copies = await asyncio.to_thread(background.run, _copies_of, staged)
+        del staged  # it keeps the groups of the pushes in memory
+        snapshots = []
+        for snapshot in snapshots_of(generation, self._state.tables, copies):
+            snapshots.append(snapshot)
+            if not len(snapshots) % INDEXED_AT_ONCE_MAX:
+                await asyncio.sleep(0)
+        result = CutResult()
         local = await asyncio.to_thread(
             background.run, self._write, generation, snapshots, result
         )
@@ -280,7 +294,8 @@ class Cutter:
         """
         sealed = self._state.sealed
         if len(sealed) >= SEALED_MAX:
-            snapshots, result = snapshots_of(sealed[0], self._state.tables), CutResult()
+            snapshots = [*snapshots_of(sealed[0], self._state.tables, {})]
+            result = CutResult()
             local = self._write(sealed[0], snapshots, result)
             self._complete_cut(sealed[0], local, result)
         sealed.append(generation)

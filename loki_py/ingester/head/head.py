@@ -11,6 +11,7 @@ than all earlier entries and needs no duplicate check. Pure.
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -98,6 +99,17 @@ def runs_of(refs: Refs, timestamp_ns: Timestamps) -> PushRuns:
     )
 
 
+class Staged(NamedTuple):
+    """Pushes that are still ranges of their groups, and the refs of their rows."""
+
+    ranges: Sequence[RowRange]
+    refs: Sequence[Refs]
+
+    def copied(self) -> EntryBatch:
+        """Return the rows as one batch; there must be some. Thread-safe."""
+        return own_rows_of(self.ranges, np.concatenate(self.refs))
+
+
 def size_of(batch: EntryBatch) -> int:
     """Return the bytes that the entries take in a head."""
     size_bytes = batch.total_line_bytes() + batch.total_metadata_bytes()
@@ -140,14 +152,23 @@ class Head:
         self._counted_bytes += size_bytes + further_bytes
         return further_bytes
 
-    def index_staged(self) -> int:
-        """Make the staged pushes readable; return how many there were."""
-        if count := len(self._staged):
-            self._add(own_rows_of(self._staged, np.concatenate(self._staged_refs)))
+    def staged(self) -> Staged:
+        """Return the staged pushes; only those of a sealed head stay the same."""
+        return Staged(self._staged, self._staged_refs)
+
+    def index_staged(self, copied: EntryBatch | None = None) -> None:
+        """Make the staged pushes readable.
+
+        Args:
+            copied: `staged().copied()` of a sealed head, if another thread has made it.
+        """
+        if self._staged:
+            batch = self.staged().copied() if copied is None else copied
+            assert len(batch) == sum(map(len, self._staged_refs))
+            self._add(batch)
             self._staged = []
             self._staged_refs = []
             self._staged_bytes = 0
-        return count
 
     def _add(self, batch: EntryBatch) -> None:
         runs = runs_of(batch.stream, batch.timestamp_ns)
@@ -192,8 +213,8 @@ class Head:
         """Return a snapshot of the rows.
 
         Args:
-            merged: whether to merge short batches first. A cut does not, because it
-                snapshots the heads of all tenants at once and would delay pushes.
+            merged: whether to merge short batches first. A cut does not, because
+                that would delay pushes.
         """
         assert not self._staged
         if not self._open.bytes:
