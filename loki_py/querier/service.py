@@ -498,13 +498,10 @@ class Querier:
         """Read enough entries for a page, besides those that it skips."""
         if not (query.page and query.page.edge):
             return await self._evaluate(query, context)
-        spec, more = (
-            query.spec.from_time(query.page.edge.timestamp_ns),
-            SKIPPED_EXPECTED,
-        )
-        query = replace(
-            query, is_too_old=query.is_too_old or spec.start_ns >= spec.end_ns
-        )
+        spec = query.spec.from_time(query.page.edge.timestamp_ns)
+        if spec.start_ns >= spec.end_ns:  # the edge is beyond the range: read nothing
+            query = replace(query, is_too_old=True)
+        more = SKIPPED_EXPECTED
         while True:  # twice at most, unless entries of that timestamp keep arriving
             wider = replace(query, spec=replace(spec, limit=spec.limit + more))
             result, outcomes, plan = await self._evaluate_part(wider, context, None)

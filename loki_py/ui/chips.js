@@ -1,22 +1,17 @@
-/** The query builder: a chip for each condition, and menus to add more. */
+/** The query builder: a chip for each condition, and a button to add more. */
 
-import { labelNames, labelValues } from "./complete.js";
 import { conditionsOf } from "./conditions.js";
-import { button, byId, el, link } from "./dom.js";
-import { estimateOf, insightsOf, topValuesOf } from "./insights.js";
-import { ALL, logPart, quote, withMatcher, withStage, withValue } from "./logql.js";
-import { choose, item, openMenu } from "./popup.js";
-import { state } from "./state.js";
-import { rangeOf } from "./time.js";
+import { button, byId, el } from "./dom.js";
 
-const OPTIONS_MAX = 200;
+const menus = () => import("./menus.js");
 const host = byId("chips");
 
 /** Draw the chips of a query; a click calls `change` with the edited query. */
 export function drawChips(query, change) {
   const chipOf = (condition) => {
     const { text, tests, isMatcher } = condition;
-    const another = ({ currentTarget }) => chooseValue(currentTarget, tests[0].name, query, change);
+    const another = async ({ currentTarget }) =>
+      (await menus()).chooseValue(currentTarget, tests[0].name, query, change);
     const remove = async () => (await import("./corrections.js")).removeCondition(query, condition);
     return el(
       "span.chip",
@@ -24,102 +19,9 @@ export function drawChips(query, change) {
       button("×", remove, { "aria-label": `Remove ${text}` }),
     );
   };
-  const add = ({ currentTarget }) => addFilter(currentTarget, query, change);
+  const add = async ({ currentTarget }) => (await menus()).addFilter(currentTarget, query, change);
   host.replaceChildren(
     ...conditionsOf(query).map(chipOf),
     button("+ filter", add, { id: "add-filter", class: "chip" }),
   );
-}
-
-/** Open the menu that adds a text, label or field filter. */
-function addFilter(anchor, query, change) {
-  const word = el("input", {
-    placeholder: "Lines that contain…",
-    "aria-label": "Lines that contain",
-  });
-  const add = (sign) => {
-    if (!word.value) return;
-    menu.hidePopover();
-    change(withStage(query, `${sign} ${quote(word.value)}`));
-  };
-  const form = el(
-    "form",
-    word,
-    el("button.primary", "Add"),
-    link("Exclude", () => add("!=")),
-  );
-  form.addEventListener("submit", (event) => {
-    event.preventDefault();
-    add("|=");
-  });
-  const withField = (field) => chooseFieldValue(anchor, field, query, change);
-  const later = (act) => () => setTimeout(act);
-  const menu = openMenu(
-    anchor,
-    form,
-    item(
-      "By label…",
-      later(() => chooseLabel(anchor, query, change)),
-    ),
-    item(
-      "By field…",
-      later(() => chooseField(anchor, query, withField)),
-    ),
-  );
-}
-
-const matching = (names, typed) =>
-  names.filter((name) => name.toLowerCase().includes(typed.toLowerCase()));
-
-function chooseLabel(anchor, query, change) {
-  choose(anchor, {
-    label: "Label",
-    load: async (typed) => matching(await labelNames(), typed).map((text) => ({ text })),
-    onChoose: ({ text }) => setTimeout(() => chooseValue(anchor, text, query, change)),
-  });
-}
-
-function chooseValue(anchor, name, query, change) {
-  choose(anchor, {
-    label: `Value of ${name}`,
-    load: async (typed) =>
-      matching(await labelValues(name, query), typed).map((text) => ({ text })),
-    onChoose: ({ text }) => change(withMatcher(query, name, "=", text)),
-  });
-}
-
-/** Let the user choose a label or a field of a query's lines.
- * @param {(field: SampledField) => void} onField
- */
-export function chooseField(anchor, query, onField) {
-  const found = insightsOf("fields", logPart(query || ALL), rangeOf(state), undefined, {
-    limit: 1,
-    field_limit: OPTIONS_MAX,
-  });
-  const load = async (typed) =>
-    (await found).fields
-      .filter(({ name }) => matching([name], typed).length)
-      .map((field) => ({ text: field.name, note: field.source, field }));
-  choose(anchor, {
-    label: "Field",
-    load,
-    onChoose: ({ field }) => setTimeout(() => onField(field)),
-  });
-}
-
-function chooseFieldValue(anchor, field, query, change) {
-  const found = topValuesOf(
-    logPart(query || ALL),
-    field.name,
-    rangeOf(state),
-    undefined,
-    OPTIONS_MAX,
-  );
-  const load = async (typed) => {
-    const { values, sampled } = await found;
-    const matches = values.filter(({ value }) => matching([value], typed).length);
-    return matches.map(({ value, lines }) => ({ text: value, note: estimateOf(lines, sampled) }));
-  };
-  const onChoose = ({ text }) => change(withValue(query, field, text));
-  choose(anchor, { label: `Value of ${field.name}`, load, onChoose });
 }

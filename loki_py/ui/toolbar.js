@@ -1,6 +1,5 @@
 /** The bar above the result: a tab for each view, and the options of the current view. */
 
-import { chooseField } from "./chips.js";
 import { button, byId, el } from "./dom.js";
 import { isMetric } from "./logql.js";
 import { go, state } from "./state.js";
@@ -42,6 +41,9 @@ function tabsOf(view, query, onBack) {
   );
   return [button("Fields", fields, { id: "show-fields" }), ...tabs];
 }
+
+const chooseField = async (anchor, query, onField) =>
+  (await import("./menus.js")).chooseField(anchor, query, onField);
 
 const toggle = (text, key, value, other) =>
   button(text, () => go({ [key]: state[key] === value ? other : value }), {

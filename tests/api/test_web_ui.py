@@ -9,7 +9,7 @@ from loki_py.app.wiring import wire
 from loki_py.base.runtime.logs import LogLevel
 from loki_py.config.loader import parse_config
 
-FIRST_LOAD_BYTES_MAX = 205_000
+FIRST_LOAD_BYTES_MAX = 200_000
 FILES_BYTES_MAX = 330_000
 
 

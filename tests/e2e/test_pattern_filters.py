@@ -48,7 +48,7 @@ def count(api, query):
     return sum(int(each["value"][1]) for each in result["result"])
 
 
-def check_filters(api, query=ALL):
+def assert_exact_filters(api, query=ALL):
     found, lines = patterns_of(api, query), Counter()
     assert not found["sampled"]
     for each in found["patterns"]:
@@ -75,7 +75,7 @@ def test_every_line_is_in_exactly_one_pattern(api, seed, stages):
     push(api, lines, lambda n: {} if n % 9 else {"exception_message": f"lost {n}"})
 
     for _ in range(2):
-        check_filters(api, ALL + stages + " | drop __error__, __error_details__")
+        assert_exact_filters(api, ALL + stages + " | drop __error__, __error_details__")
         api.flush()
 
 
@@ -86,7 +86,7 @@ def test_every_line_of_a_real_log_is_in_exactly_one_pattern(api, path):
     push(api, path.read_text().splitlines())
 
     for _ in range(2):
-        check_filters(api)
+        assert_exact_filters(api)
         api.flush()
 
 
@@ -95,7 +95,7 @@ def test_number_is_no_word_and_a_brace_is_no_json(api):
     push(api, [*lines, *["}"] * 12, *['{"msg":"a","b":"}"}'] * 13])
 
     assert [each["lines"] for each in patterns_of(api)["patterns"]] == [13, 12, 11, 10]
-    check_filters(api)
+    assert_exact_filters(api)
 
 
 @pytest.mark.parametrize(
