@@ -6,22 +6,20 @@ most incidents. Each pool is stratified by service, and errors also by message, 
 a busy service or a frequent error does not displace the others.
 """
 
-import re
 from collections import Counter
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 import numpy as np
 import polars as pl
-import pyarrow as pa
 
 from loki_py.analysis.insights.strata import Keys, leading, weights_of
+from loki_py.analysis.patterns.cells import errors_among, levels_of
 from loki_py.logql import ast
 from loki_py.logql.exec.frame import Mask, Rows, frame_of
-from loki_py.logql.exec.log_leaf import filtering, surviving, with_used_streams
+from loki_py.logql.exec.log_leaf import copied, filtering, surviving
 from loki_py.logql.exec.stream_table import StreamTable, StreamTables
 from loki_py.logql.messages.keys import keys_of
 from loki_py.model.batch import EntryBatch, joined
-from loki_py.model.levels import DETECTED_LEVEL, ERROR_LEVELS
 from loki_py.model.results import Floats, Labels
 from loki_py.scan.evaluators import Shortcuts
 
@@ -33,7 +31,6 @@ POOL_BYTES_MAX = 16 << 20
 ERRORS_FACTOR = 2
 """Up to this many times the sample's size, error lines are counted by message."""
 
-_is_error = re.compile(ERROR_LEVELS).match
 _KEY_MAX = np.iinfo(np.uint64).max
 
 
@@ -99,7 +96,7 @@ class Pool:
         low = np.flatnonzero(key <= cutoffs[service])
         if len(low) > self.size:
             low = np.sort(low[leading(service[low], key[low], self.size)])
-        taken = _copied(batch, rows[low]) if len(low) else None
+        taken = copied(batch, rows[low]) if len(low) else None
         return Candidates(taken, key[low], matched)
 
     def add(self, more: Candidates) -> None:
@@ -127,7 +124,7 @@ class Pool:
         rows = rows[: fitting + 1]
         np.minimum.at(cutoffs, np.delete(service, rows), np.delete(key, rows))
         self._cutoffs.update(zip(names, cutoffs.tolist(), strict=True))
-        retained = Candidates(_copied(batch, rows), key[rows], self.matched)
+        retained = Candidates(copied(batch, rows), key[rows], self.matched)
         self._held, self._held_rows = [retained], len(rows)
         self.held_bytes = retained.held_bytes
         return retained
@@ -223,13 +220,8 @@ def _services_in(batch: EntryBatch) -> tuple[list[Labels], Rows]:
 
 
 def _errors_in(batch: EntryBatch) -> Mask:
-    levels = batch.metadata.get(DETECTED_LEVEL)
-    if levels is None:
-        return np.zeros(len(batch), np.bool_)
-    coded = levels.dictionary_encode(null_encoding="encode")
-    names = coded.dictionary.to_pylist()
-    is_error = np.array([bool(_is_error(each or "")) for each in names], np.bool_)
-    return is_error.take(np.asarray(coded.indices))
+    levels, level = levels_of(batch)
+    return errors_among(levels).take(level)
 
 
 def _keys_of(batch: EntryBatch, rows: Rows, table: StreamTable) -> Keys:
@@ -249,10 +241,3 @@ def _mixed(key: Keys) -> Keys:
     key = (key ^ (key >> np.uint64(30))) * np.uint64(0xBF58476D1CE4E5B9)
     key = (key ^ (key >> np.uint64(27))) * np.uint64(0x94D049BB133111EB)
     return key ^ (key >> np.uint64(31))
-
-
-def _copied(batch: EntryBatch, rows: Rows) -> EntryBatch:
-    """Return a copy of the rows that does not pin the batch's line buffers."""
-    taken = with_used_streams(batch.take(rows))
-    assert taken.line is not None
-    return replace(taken, line=taken.line.cast(pa.large_string()))

@@ -39,6 +39,9 @@ row groups that have none."""
 SHAPED_ROWS_MAX = 1_000_000
 """Patterns of more rows are estimated. Counting all their shapes would take longer."""
 
+MASKED_FACTOR = 2
+"""An estimate of patterns masks this many times the lines of a sample."""
+
 BASELINE_FACTOR = 4
 """The default baseline is this many times as long as the selection."""
 
@@ -238,7 +241,14 @@ async def _keys_in(
     keys, extent = Keys(query), await scans.extent_of(scan)
     steps = Steps(request.start_ns, -((request.start_ns - request.end_ns) // INTERVALS))
     uses_shapes = EXACT_LINES_MAX < extent.rows <= SHAPED_ROWS_MAX
-    counts = await counted(scans, keys, extent, steps, uses_shapes=uses_shapes)
+    counts = await counted(
+        scans,
+        keys,
+        extent,
+        steps,
+        uses_shapes=uses_shapes,
+        masked_lines=MASKED_FACTOR * request.size,
+    )
     if not counts.messages["example"].has_nulls():
         return counts
     return with_examples(

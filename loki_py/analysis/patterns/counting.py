@@ -21,13 +21,23 @@ LINES_MIN = 5_000
 
 
 async def counted(
-    scans: Scans, texts: Texts, extent: Extent, steps: Steps, *, uses_shapes: bool
+    scans: Scans,
+    texts: Texts,
+    extent: Extent,
+    steps: Steps,
+    *,
+    uses_shapes: bool,
+    masked_lines: int = 0,
 ) -> Counts:
-    """Count the lines of a query. Raises: RequestRejected, Unavailable."""
+    """Count the lines of a query. Raises: RequestRejected, Unavailable.
+
+    Args:
+        masked_lines: replaces MASKED_LINES.
+    """
     scan = texts.scan_of(extent.start_ns, extent.end_ns, uses_shapes=uses_shapes)
     new = partial(MessageCounter, texts, extent, steps)
     if extent.rows > EXACT_LINES_MAX:
-        sampling = partial(new, MASKED_LINES)
+        sampling = partial(new, masked_lines or MASKED_LINES)
         first = await scans.read(scan, sampling, extent.share, rows_min=LINES_MIN)
         margin = ESTIMATE_ERROR_MAX if first.share < 1 else 1
         if (

@@ -5,34 +5,32 @@ masked if they are many. Pure.
 """
 
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import NamedTuple, TypeAlias
 
 import numpy as np
 import numpy.typing as npt
 import polars as pl
 import pyarrow as pa
 
+from loki_py.analysis.patterns.cells import GOLDEN_RATIO, Cells, spread
 from loki_py.analysis.patterns.texts import Texts
 from loki_py.chunks.pack.rollups import dense_ids
-from loki_py.chunks.pack.schema import SERVICE
-from loki_py.logql.exec.frame import true_in
-from loki_py.logql.exec.log_leaf import surviving
+from loki_py.logql.exec.log_leaf import copied, surviving
 from loki_py.logql.exec.stream_table import StreamTables
-from loki_py.model.batch import EntryBatch, Rows
-from loki_py.model.levels import DETECTED_LEVEL, ERROR_LEVELS
+from loki_py.model.batch import EntryBatch, Rows, joined
 from loki_py.model.results import Floats
 from loki_py.querier.plan.sampling import INTERVALS, Extent
 from loki_py.scan.evaluators import Shortcuts
 from loki_py.shapes.masked import starts_of
-
-STRATUM_LINES_MIN = 64
-"""Of each service and level in a batch, about this many lines are masked at least."""
 
 MESSAGES_MAX = 10_000
 """In an estimate with more distinct texts, a sample of the rare ones represents all."""
 
 ADDED_ROWS_MAX = 200_000
 """Counts are summed whenever they have grown by this many rows."""
+
+SAMPLED_BYTES_MAX = 8 << 20
+"""Samples are masked whenever they have grown to this size."""
 
 EXAMPLE_CHARS_MAX = 2_000
 
@@ -45,7 +43,6 @@ _MESSAGE = {
     "last_ns": pl.Int64,
 }
 _START = r"(?s)^((?:[^|]*\|)?.?)"  # the frame, if there is one, and a character
-_GOLDEN_RATIO = 0.618034
 _WEIGHT_UNITS = 1 << 20
 
 
@@ -88,23 +85,34 @@ def whole_counts(weights: npt.NDArray[np.number], step: Rows | int = 0) -> Rows:
     first remainder differs by step, so that no position is always rounded down.
     """
     exact = np.round(weights * _WEIGHT_UNITS).astype(np.int64)
-    carried = (0.5 + step * _GOLDEN_RATIO) % 1 * _WEIGHT_UNITS
+    carried = (0.5 + step * GOLDEN_RATIO) % 1 * _WEIGHT_UNITS
     ends = exact.cumsum() + np.int64(carried)
     counts: Rows = ends // _WEIGHT_UNITS - (ends - exact) // _WEIGHT_UNITS
     return counts
 
 
-class _Partial(NamedTuple):
+class _Counted(NamedTuple):
     """The counts of some rows; the `id` of `lines` is a position in `messages`."""
 
     messages: "pa.Table"
     lines: "pa.Table"
     rows: int
     rows_masked: int
-    is_exact: bool
 
 
-def _joined(parts: Sequence[_Partial]) -> tuple[pl.DataFrame, pl.DataFrame]:
+class _Thinned(NamedTuple):
+    """A sample of `rows` rows. Samples are masked together, as each is small."""
+
+    batch: EntryBatch
+    step: Rows
+    weight: Floats
+    rows: int
+
+
+_Partial: TypeAlias = _Counted | _Thinned | None
+
+
+def _joined(parts: Sequence[_Counted]) -> tuple[pl.DataFrame, pl.DataFrame]:
     texts, tables, *_ = zip(*parts, strict=True)
     messages = pl.DataFrame(pa.concat_tables(texts))
     messages = messages.with_columns(id=pl.col("text").hash()).select(*_MESSAGE)
@@ -135,69 +143,66 @@ class MessageCounter:
         self._masked_max = masked_max
         self.share = share
         self._tables = StreamTables()
-        self._added: list[_Partial] = []
-        self._added_rows = 0
+        self._added: list[_Counted] = []
+        self._samples: list[_Thinned] = []
+        self._added_rows = self._sampled_bytes = 0
         self.counts = NO_COUNTS._replace(is_exact=share >= 1)
         self.held_bytes = self.rows_matched = 0
         self.by_line = texts.filtering.by_line
-        self.shortcuts: Shortcuts[_Partial | None] = Shortcuts()
+        self.shortcuts: Shortcuts[_Partial] = Shortcuts()
 
-    def map(self, batch: EntryBatch) -> _Partial | None:
-        table = self._tables.of(batch.streams)
+    def map(self, batch: EntryBatch) -> _Partial:
         rows_read = len(batch)
         if not self._texts.filtering.is_empty:
+            table = self._tables.of(batch.streams)
             batch = batch.take(surviving(self._texts.filtering, batch, table))
         if not (matched := len(batch)):
             return None
-        services, service = table.groups((SERVICE,), batch.stream)
-        levels, level = _levels_of(batch)
-        strata, stratum = dense_ids(service * len(levels) + level)
         step = self._steps_of(batch)
-        step_min = step.min()
-        steps_count = step.max() - step_min + 1
-        cell = stratum * steps_count + (step - step_min)
-        weight = np.ones(matched)
-        if batch.fields is None and self._masked_max is not None:
-            wanted = (
-                self._masked_max * rows_read / max(self._extent.rows * self.share, 1)
-            )
-            rates = _rates_of(stratum, levels.take(strata % len(levels)), wanted)
-            rows, weight = _thinned(cell, rates.take(stratum))
-            batch, cell, weight = batch.take(rows), cell.take(rows), weight / self.share
+        if batch.fields is not None or self._masked_max is None:
+            return self._counted(batch, step, None, matched)
+        wanted = self._masked_max * rows_read / max(self._extent.rows * self.share, 1)
+        cells = Cells(batch, self._tables.of(batch.streams), step)
+        rows, weight = cells.thinned(wanted)
+        return _Thinned(copied(batch, rows), step[rows], weight / self.share, matched)
+
+    def _counted(
+        self, batch: EntryBatch, step: Rows, weight: Floats | None, rows_count: int
+    ) -> _Counted:
+        table = self._tables.of(batch.streams)
         texts, lines = self._texts.of(batch, table)
         used, text = dense_ids(texts.indices.to_numpy())
-        keys, key = dense_ids(cell * len(used) + text)
-        stratum, step, id_ = np.unravel_index(
-            keys, (len(strata), steps_count, len(used))
-        )
-        names = [dict(services[n]).get(SERVICE, "") for n in strata // len(levels)]
-        counts = {
-            "id": id_,
-            "service": pa.array(names).take(stratum),
-            "level": levels.take(strata[stratum] % len(levels)),
-            "step": step + step_min,
-            "weight": np.bincount(key, weight),
-        }
+        counts = Cells(batch, table, step).counts(text, len(used), weight)
         messages = _messages_of(texts.dictionary.take(used), text, batch, lines)
-        is_exact = len(batch) == matched
-        return _Partial(messages, pa.table(counts), matched, len(batch), is_exact)
+        return _Counted(messages, counts, rows_count, len(batch))
 
-    def bytes_of(self, partial: _Partial | None) -> int:
+    def bytes_of(self, partial: _Partial) -> int:
+        if isinstance(partial, _Thinned):
+            return partial.batch.held_bytes
         return (
             sum(each.get_total_buffer_size() for each in partial[:2]) if partial else 0
         )
 
-    def add(self, partial: _Partial | None) -> None:
+    def add(self, partial: _Partial) -> None:
         if partial is None:
             return
-        self._added.append(partial)
-        self._added_rows += len(partial.lines)
+        if isinstance(partial, _Thinned):
+            self._samples.append(partial)
+            self._sampled_bytes += self.bytes_of(partial)
+        else:
+            self._added.append(partial)
+            self._added_rows += len(partial.lines)
         self.rows_matched += partial.rows
         self.held_bytes += self.bytes_of(partial)
-        if self._added_rows > ADDED_ROWS_MAX:
+        if self._added_rows > ADDED_ROWS_MAX or self._sampled_bytes > SAMPLED_BYTES_MAX:
             self.collected()
 
     def collected(self) -> None:
+        if self._samples:
+            batches, steps, weights, rows = zip(*self._samples, strict=True)
+            step, weight = np.concatenate(steps), np.concatenate(weights)
+            self._added.append(self._counted(joined(batches), step, weight, sum(rows)))
+            self._samples, self._sampled_bytes = [], 0
         if not self._added:
             return
         messages, lines = _joined(self._added)
@@ -214,7 +219,9 @@ class MessageCounter:
         lines = pl.concat([self.counts.lines, lines])
         if len(lines) > ADDED_ROWS_MAX:
             lines = lines.group_by(*_KEY).agg(pl.sum("weight"))
-        is_exact = self.counts.is_exact and all(each.is_exact for each in self._added)
+        is_exact = self.counts.is_exact and all(
+            p.rows == p.rows_masked for p in self._added
+        )
         if len(messages) > MESSAGES_MAX and self._masked_max is not None:
             lines = _of_fewer_messages(messages, lines, seed=self.rows_matched)
             messages, is_exact = messages.join(lines, "id", "semi"), False
@@ -230,22 +237,10 @@ class MessageCounter:
         if self.share < 1 and batch.fields is None:
             _, _, start_ns, end_ns, _ = self._extent
             width_ns = -((start_ns - end_ns) // INTERVALS)
-            offsets = (_spread(len(batch)) * width_ns).astype(np.int64)
+            offsets = (spread(len(batch)) * width_ns).astype(np.int64)
             times = times - (times - start_ns) % width_ns + offsets
             times = times.clip(max=end_ns - 1)
         return (times - self._steps.first_ns) // self._steps.step_ns
-
-
-def _levels_of(batch: EntryBatch) -> "tuple[pa.Array, Rows]":
-    """Return the distinct levels, and each row's position among them."""
-    column = batch.metadata.get(DETECTED_LEVEL, pa.nulls(len(batch), pa.large_string()))
-    coded = column.dictionary_encode(null_encoding="encode")
-    return coded.dictionary, coded.indices.to_numpy()
-
-
-def _spread(count: int) -> Floats:
-    """Return numbers in [0, 1) that are evenly spread, and follow no cycle of lines."""
-    return np.arange(count, dtype=np.float64) * _GOLDEN_RATIO % 1
 
 
 def _messages_of(
@@ -266,26 +261,6 @@ def _messages_of(
         heads = lines.gather(row).str.head(EXAMPLE_CHARS_MAX)
         examples = heads.to_arrow(compat_level=pl.CompatLevel.oldest())
     return pa.table([texts, examples, first_ns, last_ns], [*_MESSAGE][1:])
-
-
-def _rates_of(stratum: Rows, levels: "pa.Array", wanted: float) -> Floats:
-    """Return the rate of each stratum, for `wanted` lines and as many errors."""
-    counts = np.bincount(stratum)
-    is_error = true_in(pl.Series(levels).str.contains(f"^(?:{ERROR_LEVELS})"))
-    alike = np.where(is_error, counts[is_error].sum(), counts.sum())
-    rates: Floats = np.maximum(STRATUM_LINES_MIN / counts, wanted / alike)
-    return rates
-
-
-def _thinned(cell: Rows, rate: Floats) -> tuple[Rows, Floats]:
-    """Choose each row at its rate; the weights of a cell add up to all its rows."""
-    cells, cell = dense_ids(cell)
-    key = _spread(len(cell))
-    lowest = np.ones(len(cells))
-    np.minimum.at(lowest, cell, key)
-    rows = np.flatnonzero((key < rate) | (key == lowest.take(cell)))
-    chosen = cell.take(rows)
-    return rows, (np.bincount(cell) / np.bincount(chosen)).take(chosen)
 
 
 def _of_fewer_messages(

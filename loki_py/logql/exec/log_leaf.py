@@ -442,6 +442,13 @@ def with_used_streams(batch: EntryBatch) -> EntryBatch:
     return replace(batch, streams=streams, stream=stream.astype(np.uint32))
 
 
+def copied(batch: EntryBatch, rows: Rows) -> EntryBatch:
+    """Return a copy of the rows that does not pin the batch's line buffers."""
+    taken = with_used_streams(batch.take(rows))
+    assert taken.line is not None
+    return replace(taken, line=taken.line.cast(pa.large_string()))
+
+
 def _filtering_stages(stages: Sequence[ast.Stage]) -> Sequence[ast.Stage]:
     """Return the leading stages that decide which lines survive."""
     # A parser tests the labels that it extracts against the query's label filters,

@@ -58,6 +58,13 @@ _IS_JSON = r"^\s*\{"
 _IS_LOGFMT = r'(?:^|\s)[\w.-]+=(?:"(?:[^"\\]|\\.)*"|\S*)\s+[\w.-]+='
 _QUOTED = r'="(?:[^"\\]|\\.)*"'
 _PAIR, _LISTED_PAIR = r"(?:^|\s)[\w.-]+=", r"[,;] [\w.-]+="
+_FIELD = {
+    "row": pl.Int64,
+    "value": pl.String,
+    "name": pl.String,
+    "is_in_line": pl.Boolean,
+}
+_FOUND = {"row": pl.Int64, "text": pl.String, "is_in_line": pl.Boolean}
 
 
 def keys_of(frame: Frame, rows: Mask | None = None) -> pl.Series:
@@ -133,8 +140,10 @@ def _in_lines(
         cells = logfmt_fields(lines.filter(is_logfmt), None).cells
         fields += _named_like_errors(cells, row[is_logfmt], is_in_line=True)
     bare, quoted = (
-        pl.DataFrame({"row": row, "text": lines.str.extract(each)}).with_columns(
-            is_in_line=True
+        pl.DataFrame(
+            [row, lines.str.extract(each), np.ones(len(row), bool)],
+            _FOUND,
+            orient="col",
         )
         for each in (_BARE_ERROR, _QUOTED_ERROR)
     )
@@ -167,8 +176,8 @@ def _named_like_errors(
 def _fields_table(
     row: Rows, name: str | pl.Series, values: pl.Series, *, is_in_line: bool
 ) -> pl.DataFrame:
-    table = pl.DataFrame({"row": row.astype(np.int64), "value": values})
-    return table.with_columns(name=pl.lit(name), is_in_line=is_in_line).drop_nulls()
+    columns = {"row": row, "value": values, "name": name, "is_in_line": is_in_line}
+    return pl.DataFrame(columns, _FIELD)
 
 
 def _in_fields(fields: list[pl.DataFrame]) -> pl.DataFrame:
@@ -176,26 +185,37 @@ def _in_fields(fields: list[pl.DataFrame]) -> pl.DataFrame:
 
     Of a stack trace, the text is its exception, and of other texts their first line.
     """
-    name, value = pl.col("name"), pl.col("value")
-    found = pl.concat(fields).filter(~value.str.contains(_IS_NUMBER))
-    names = found["name"].unique().to_list()
-    ranks = {each: rank for rank, each in enumerate(sorted(names, key=_precedence_of))}
-    is_stack = name.str.contains(f"(?i){_STACK}")
-    has_frames = value.str.contains(FRAME)
-    found = found.with_columns(
-        exception=exception_in(pl.when(has_frames | is_stack).then(value))
+    found = pl.concat(fields)
+    found = found.filter(~found["value"].str.contains(_IS_NUMBER))
+    name, value = found["name"], found["value"]
+    names = sorted(name.unique(), key=_precedence_of)
+    text = value.str.replace_all(r"(?s)^\s+|[\r\n].*", REST_MARK)
+    is_stack, has_frames = name.str.contains(f"(?i){_STACK}"), value.str.contains(FRAME)
+    if (is_stack | has_frames).any():
+        text = _exceptions_or(text, value, is_stack=is_stack, has_frames=has_frames)
+    errors = pl.DataFrame([found["row"], text.alias("text"), found["is_in_line"]])
+    return errors[
+        name.cast(pl.Enum(names)).to_physical().to_numpy().argsort(stable=True)
+    ]
+
+
+def _exceptions_or(
+    text: pl.Series, value: pl.Series, *, is_stack: pl.Series, has_frames: pl.Series
+) -> pl.Series:
+    """Return the exception of values with frames; a stack without one is no error."""
+    parts = pl.select(
+        exception_in(pl.when(has_frames | is_stack).then(value))
+    ).to_series()
+    exception = parts.struct["name"] + parts.struct["text"]
+    before = pl.when(~pl.lit(value).str.starts_with(pl.lit(exception))).then(
+        pl.lit(REST_MARK)
     )
-    exception = pl.concat_str(pl.col("exception").struct.field("name", "text"))
-    before = pl.when(~value.str.starts_with(exception)).then(pl.lit(REST_MARK))
-    text = (
+    return pl.select(
         pl.when(has_frames & exception.is_not_null())
-        .then(before.fill_null("") + exception + REST_MARK)
+        .then(before.fill_null("") + pl.lit(exception) + REST_MARK)
         .when(~is_stack | exception.is_not_null())
-        .then(value.str.replace_all(r"(?s)^\s+|[\r\n].*", REST_MARK))
-    )
-    rank = name.replace_strict(ranks, return_dtype=pl.Int64)
-    found = found.sort(rank, maintain_order=True)
-    return found.select("row", text.alias("text"), "is_in_line")
+        .then(text)
+    ).to_series()
 
 
 def _precedence_of(name: str) -> tuple[int, int, str]:

@@ -193,8 +193,8 @@ async def top_of(stores, stages="", querier=0):
     return {each["pattern"]: each["lines"] for each in found["patterns"]}
 
 
-async def test_insights_count_many_lines_by_their_shapes(stores, estimating):
-    estimating(100)
+@pytest.mark.usefixtures("estimating")
+async def test_insights_count_many_lines_by_their_shapes(stores):
     flush(stores, shop_lines())
 
     found = await insight_of(stores)
@@ -207,8 +207,8 @@ async def test_insights_count_many_lines_by_their_shapes(stores, estimating):
     assert await top_of(stores, '| line_format "x"') == {"x": LINES}
 
 
-async def test_insights_only_sample_very_many_lines(stores, monkeypatch, estimating):
-    estimating(100)
+@pytest.mark.usefixtures("estimating")
+async def test_insights_only_sample_very_many_lines(stores, monkeypatch):
     flush(stores, shop_lines())
     monkeypatch.setattr(service, "SHAPED_ROWS_MAX", LINES - 1)
 
@@ -218,10 +218,8 @@ async def test_insights_only_sample_very_many_lines(stores, monkeypatch, estimat
     assert found["sampleLines"] < LINES == found["lines"]
 
 
-async def test_few_matching_lines_are_exact_in_a_range_of_any_size(
-    stores, monkeypatch, estimating
-):
-    estimating(100)
+@pytest.mark.usefixtures("estimating")
+async def test_few_matching_lines_are_exact_in_a_range_of_any_size(stores, monkeypatch):
     monkeypatch.setattr(scans, "WHOLE_BYTES_MAX", 0)
     monkeypatch.setattr(scans, "SHARE_BYTES", 20_000)
     monkeypatch.setattr(counts, "MESSAGES_MAX", 2)
@@ -245,8 +243,9 @@ async def test_each_pattern_says_when_it_was_first_and_last_seen(stores):
 
 
 @pytest.mark.parametrize("seed", range(4))
-async def test_shapes_give_the_same_keys_as_their_lines(stores, estimating, seed):
-    estimating(LINES)
+@pytest.mark.usefixtures("estimating")
+async def test_shapes_give_the_same_keys_as_their_lines(stores, monkeypatch, seed):
+    monkeypatch.setattr(service, "MASKED_FACTOR", LINES)
     rng = random.Random(seed)
     flush(stores, rng.choices(mixed_lines(rng, 60), k=1_500))
 
