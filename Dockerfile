@@ -8,7 +8,7 @@
 # Every package from the package index is pinned with its hash in the two lock files.
 # Packages are downloaded and verified first, and then installed without the index.
 
-ARG PYTHON_IMAGE=python:3.11.17-slim-trixie
+ARG PYTHON_IMAGE=python:3.14.8-slim-trixie
 
 FROM ${PYTHON_IMAGE} AS build
 

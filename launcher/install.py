@@ -2,8 +2,8 @@
 
     python -m launcher.install NAME…
 
-With apt, Debian's packages are unpacked. Other programs come from conda-forge, through
-conda's library py-rattler. Debian has no MinIO, and conda-forge no memcached.
+With apt, Debian's packages are unpacked. Other programs come from conda-forge.
+Debian has no MinIO, and conda-forge no memcached.
 """
 
 import os
@@ -42,20 +42,6 @@ OTHER_INSTALLERS = {
 }
 STEP_S_MAX = 600
 
-_FROM_CONDA_FORGE = """
-import asyncio, os, sys
-library, prefix, *packages = sys.argv[1:]
-sys.path.insert(0, library)
-import rattler
-async def install():
-    records = await rattler.solve(
-        ["conda-forge"], packages, gateway=rattler.Gateway(cache_dir=f"{library}/index"),
-        virtual_packages=rattler.VirtualPackage.detect())
-    await rattler.install(records, prefix, cache_dir=f"{library}/packages", show_progress=False)
-asyncio.run(install())
-os._exit(0)  # the threads of rattler can abort a normal exit
-"""  # noqa: E501
-
 
 def install_missing(names: Sequence[str] = SERVERS) -> None:
     """Install what is missing. Raises: StartFailed with the command to do so."""
@@ -75,6 +61,16 @@ def install_missing(names: Sequence[str] = SERVERS) -> None:
                     print(f"launcher: that failed: {last_line}", file=sys.stderr)
     if missing := _missing(names):
         raise StartFailed(f"install {', '.join(missing)} with: {command_for(missing)}")
+
+
+def other_python(version: str) -> Path:
+    """Return an interpreter of this version, with pip; it is installed on first use."""
+    prefix = FOLDER / f"python-{version}"
+    if not prefix.exists():
+        FOLDER.mkdir(exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=FOLDER) as scratch:
+            _install_exactly([f"python={version}", "pip"], prefix, Path(scratch))
+    return prefix / "bin" / "python"
 
 
 def command_for(names: Sequence[str]) -> str:
@@ -136,15 +132,14 @@ def _from_debian(name: str, scratch: Path) -> None:
 
 
 def _from_conda_forge(name: str, scratch: Path) -> None:
-    lock, library = Path(__file__).with_name("installer.lock"), scratch / "rattler"
-    if not library.exists():
-        pip = "-m", "pip", "install", "--quiet", "--require-hashes", "--no-deps"
-        _run(sys.executable, *pip, "--target", library, "--requirement", lock)
-    # The prefix loses the packages that are not named.
     prefix = FOLDER / "conda"
     names = [n for n in CONDA_FORGE if n == name or (prefix / "bin" / n).exists()]
-    packages = [CONDA_FORGE[each] for each in names]
-    _run(sys.executable, "-c", _FROM_CONDA_FORGE, library, prefix, *packages)
+    _install_exactly([CONDA_FORGE[each] for each in names], prefix, scratch)
+
+
+def _install_exactly(packages: Sequence[str], prefix: Path, scratch: Path) -> None:
+    program = Path(__file__).with_name("conda_forge.py")
+    _run(sys.executable, "-P", program, scratch, prefix, *packages)
 
 
 def _run(*command: str | Path) -> None:

@@ -10,6 +10,8 @@ from zipfile import ZipFile
 
 import pytest
 
+from launcher.install import other_python
+
 pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
@@ -40,6 +42,10 @@ from {package} import FlightClient
 table = client.query(query, limit=1).to_arrow()
 print(client.push_table(table, labels=["app"]))
 """
+COMPILE = """
+import compileall, {package}
+print(compileall.compile_dir(*{package}.__path__, quiet=1))
+"""
 WITHOUT_ARROW = """
 from {package} import *
 for use in ("client.query(query).to_arrow()", "from {package} import FlightClient"):
@@ -61,8 +67,8 @@ def pip(*arguments):
 
 
 class Environment:
-    def __init__(self, folder):
-        run(sys.executable, "-m", "venv", "--without-pip", folder)
+    def __init__(self, folder, python=sys.executable):
+        run(python, "-m", "venv", "--without-pip", folder)
         self.folder, self._python = folder, folder / "bin/python"
 
     def pip(self, *arguments):
@@ -113,16 +119,18 @@ def test_client_from_a_git_url_is_small_and_has_both_names(
         assert output == "sent sent 400\nTrue\nTrue"
 
 
-@pytest.mark.skipif(sys.version_info >= (3, 12), reason="old libraries lack wheels")
 def test_wheel_works_with_its_lowest_bounds_beside_old_numpy_and_protobuf(
-    environment, wheels, fresh_server
+    tmp_path, wheels, fresh_server
 ):
+    oldest = other_python(PROJECT["requires-python"].removeprefix(">="))
+    environment = Environment(tmp_path / "venv", oldest)
     wanted = PROJECT["dependencies"] + PROJECT["optional-dependencies"]["arrow"]
     old = "numpy<2", "protobuf<4", *(each.replace(">=", "==") for each in wanted)
 
     environment.pip("install", "--no-compile", f"{wheels[1]}[arrow]", *old)
 
     assert environment.run(APPLICATION + TABLES, fresh_server.url) == "sent sent 400\n1"
+    assert environment.run(COMPILE, package="loki_py_client") == "True"
 
 
 @pytest.mark.parametrize(

@@ -8,13 +8,13 @@ import contextlib
 import re
 import shutil
 import subprocess
-import sys
 import tempfile
 from hashlib import sha256
 from pathlib import Path
 
 from fakes.required import require
 
+from launcher.install import other_python
 from launcher.programs import VENV
 
 CACHE = VENV / "images"
@@ -56,14 +56,10 @@ def download_wheels(lock, python_version):
     if mark.exists():
         return
     # pip chooses among a lock file's conditions by its own version of Python.
-    assert python_version.startswith(f"3.{sys.version_info.minor}."), (
-        f"these tests need the image's version of Python, {python_version}"
-    )
+    pip = other_python(python_version), "-m", "pip"
     with _scratch() as folder:
         options = "--require-hashes", "--no-deps", "--only-binary=:all:"
-        _run(
-            sys.executable, "-m", "pip", "download", *options, "-r", lock, "-d", folder
-        )
+        _run(*pip, "download", *options, "-r", lock, "-d", folder)
         for wheel in folder.glob("*.whl"):
             project = re.sub(r"[_.]+", "-", wheel.name.partition("-")[0]).lower()
             (PACKAGES / "wheels" / project).mkdir(parents=True, exist_ok=True)

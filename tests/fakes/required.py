@@ -18,8 +18,6 @@ DEBIAN = {
     "ip": "iproute2",
     "logger": "bsdutils",
     "nft": "nftables",
-    "node": "nodejs",
-    "npm": "npm",
     "prometheus": "prometheus",
     "prometheus-alertmanager": "prometheus-alertmanager",
     "redis-server": "redis-server",
@@ -33,6 +31,8 @@ CONDA_FORGE = {
     "kube-apiserver": "kubernetes-server",
     "kube-controller-manager": "kubernetes-server",
     "nginx": "nginx",
+    "node": "nodejs",
+    "npm": "nodejs",
     "podman": "podman",
     "trino-server": "trino-server",
 }
