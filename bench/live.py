@@ -223,7 +223,9 @@ class Run:
             return (time.monotonic() - begin_s) * 1e3
 
         panels = self._panels(number)
-        times_ms = await asyncio.gather(*map(panel, connections, panels.values()))
+        times_ms = await asyncio.gather(
+            *map(panel, connections, panels.values(), strict=True)
+        )
         return dict(zip(panels, times_ms, strict=True))
 
     async def _panels_phase(self) -> dict[str, object]:

@@ -133,6 +133,6 @@ def _can_detach() -> bool:
     """Whether _DETACHED works; BusyBox and old systems lack `--pdeathsig`."""
     try:
         subprocess.run([*_DETACHED, "true"], check=True, capture_output=True)
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return False
     return True

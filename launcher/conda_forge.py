@@ -12,17 +12,21 @@ import os
 import subprocess
 import sys
 from pathlib import Path
+from types import ModuleType
 
 
-async def install(scratch: Path, prefix: str, packages: list[str]) -> None:
-    library = scratch / "rattler"
+def load_rattler(library: Path) -> ModuleType:
     if not library.exists():
         pip = sys.executable, "-m", "pip", "--disable-pip-version-check", "--quiet"
         lock = Path(__file__).with_name("installer.lock")
         options = "--require-hashes", "--no-deps", "--requirement", lock
         subprocess.run([*pip, "install", "--target", library, *options], check=True)
     sys.path.insert(0, str(library))
-    rattler = importlib.import_module("rattler")
+    return importlib.import_module("rattler")
+
+
+async def install(scratch: Path, prefix: str, packages: list[str]) -> None:
+    rattler = load_rattler(scratch / "rattler")
     records = await rattler.solve(
         ["conda-forge"],
         packages,

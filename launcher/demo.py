@@ -107,6 +107,6 @@ def check_lines(sent: list[str], found: list[str], where: str) -> None:
         )
 
 
-def _status_of(member: Member) -> "subprocess.CompletedProcess[str]":
+def _status_of(member: Member) -> subprocess.CompletedProcess[str]:
     command = [str(PROGRAM), "status", "--addr", member.url]
     return subprocess.run(command, check=False, capture_output=True, text=True)

@@ -52,7 +52,7 @@ class Program:
 
     prefix: Sequence[str] = ()
     log: Path | None = None
-    _process: "subprocess.Popen[bytes] | None" = None
+    _process: subprocess.Popen[bytes] | None = None
 
     def __enter__(self) -> Self:
         self.start()
@@ -109,7 +109,7 @@ def responds_ok(port: int, path: str) -> bool:
     try:
         connection.request("GET", path)
         return connection.getresponse().status == 200
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return False
     finally:
         connection.close()
@@ -137,7 +137,7 @@ def start_listening(
     move: Callable[[], None] | None = None,
     prefix: Sequence[str] = (),
     log: Path | None = None,
-) -> "subprocess.Popen[bytes]":
+) -> subprocess.Popen[bytes]:
     """Return the process once it listens; retry if it exits before that.
 
     Args:
@@ -161,7 +161,7 @@ def start_listening(
     raise StartFailed(f"{name} ended {STARTS_MAX} times, at last on port {port}{where}")
 
 
-def _listens(process: "subprocess.Popen[bytes]", port: int) -> bool:
+def _listens(process: subprocess.Popen[bytes], port: int) -> bool:
     """Wait until the process listens; return False if it exited instead."""
     deadline_s = time.monotonic() + READY_S_MAX
     while True:

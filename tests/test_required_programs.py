@@ -18,15 +18,15 @@ def nothing_installed(monkeypatch):
 def test_skips_for_missing_programs_are_summarized_with_install_commands(monkeypatch):
     monkeypatch.delenv("CI", raising=False)
     reasons = ["Skipped: runs with --nightly"]
-    for name in ("etcd", "helm", "etcd", "node"):
+    for name in ("etcd", "helm", "etcd", "nft"):
         with pytest.raises(pytest.skip.Exception) as skipped:
             required.require(name)
         reasons.append(f"Skipped: {skipped.value}")
 
     assert required.summary(reasons) == [
-        "4 for lack of etcd, helm, node",
+        "4 for lack of etcd, helm, nft",
         f"NOT TESTED: etcd; run: {command_for(['etcd'])}",
-        "as root, scripts/test --install installs nodejs",
+        "as root, scripts/test --install installs nftables",
         "with micromamba on PATH, scripts/test --all installs kubernetes-helm",
         "1: runs with --nightly",
     ]

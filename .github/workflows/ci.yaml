@@ -77,6 +77,9 @@ jobs:
     timeout-minutes: 10
     steps:
       - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version-file: .python-version
       - name: Check that the tag names the version
         run: test "$GITHUB_REF_NAME" = "v$(scripts/version)"
       - run: python3 -m pip wheel --no-deps --wheel-dir dist . ./python-client

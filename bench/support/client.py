@@ -25,7 +25,7 @@ class Target:
     tenant: str = ""
 
     @classmethod
-    def of(cls, url: str) -> "Target":
+    def of(cls, url: str) -> Target:
         parts = urllib.parse.urlsplit(url)
         return cls(parts.hostname, parts.port or 80)
 

@@ -75,7 +75,7 @@ def sample_of(cluster: LocalCluster, until_s: float) -> dict[str, object]:
             round(max(sum(map(each.get, family)) for each in readings))
             for family in families
         ],
-        "ceiling_mib": [*map(_ceiling_mib_of, families, limits)],
+        "ceiling_mib": [*map(_ceiling_mib_of, families, limits, strict=True)],
     }
 
 
@@ -97,7 +97,7 @@ def ceiling_check(samples: Sequence[dict]) -> dict:
     """Compare each member's highest memory, with its workers, with its ceiling."""
     highest = [*map(max, zip(*(s["highest_mib"] for s in samples), strict=True))]
     ceilings = samples[-1]["ceiling_mib"]
-    is_over = any(map(operator.gt, highest, ceilings))
+    is_over = any(map(operator.gt, highest, ceilings, strict=True))
     figures = {"highest_mib": highest, "ceiling_mib": ceilings}
     return {"check": "ceiling", **figures, "problem": "exceeded" if is_over else ""}
 

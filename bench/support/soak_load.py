@@ -187,7 +187,7 @@ class Load:
                 url = self._rng.choice(self._urls)
             try:
                 await connections[url].send(push)
-            except (StatusError, OSError):
+            except StatusError, OSError:
                 if tries == PUSH_TRIES_MAX:
                     raise
                 self.counts["retries"] += 1

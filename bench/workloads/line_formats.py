@@ -58,7 +58,7 @@ class Schema:
     paths: Mapping[str, tuple[str, ...]]
 
     @classmethod
-    def drawn(cls, rng: random.Random, *, nested: bool) -> "Schema":
+    def drawn(cls, rng: random.Random, *, nested: bool) -> Schema:
         paths = {field: (rng.choice(names),) for field, names in FIELD_NAMES.items()}
         if nested:
             for fields, parents in PARENTS.items():

@@ -68,7 +68,7 @@ class Query:
         kind: str = "scan",
         route: str = "query_range",
         logsql: str = "",
-    ) -> "Query":
+    ) -> Query:
         """Return a query, by default over the whole range."""
         times = times or (logs.start_ns, logs.end_ns)
         selected = streams & TIMESTAMP.is_between(*times, "left")

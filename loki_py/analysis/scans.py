@@ -6,7 +6,7 @@ query.
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from loki_py.errors import DataUnreadable
 from loki_py.querier.context import QueryContext
@@ -43,9 +43,6 @@ class Collector(Evaluator[Any], Protocol):
         ...
 
 
-C = TypeVar("C", bound=Collector)
-
-
 @dataclass(frozen=True, slots=True)
 class Scans:
     """The scans of one request. Methods raise RequestRejected or Unavailable.
@@ -76,7 +73,7 @@ class Scans:
             SHARE_BYTES / line_bytes if line_bytes > WHOLE_BYTES_MAX else 1.0,
         )
 
-    async def read(
+    async def read[C: Collector](
         self, scan: Scan, new: Callable[[float], C], share: float, *, rows_min: int = 0
     ) -> C:
         """Fill a collector from a share, or from more if too few rows match.

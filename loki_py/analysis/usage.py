@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 import msgspec
 import numpy as np
@@ -23,8 +22,6 @@ from loki_py.querier.sources.index import StoreIndex
 from loki_py.scan.spec import Columns, Scan
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.inventory import tenants_in
-
-T = TypeVar("T")
 
 TENANTS_MAX = 10_000
 TENANTS_AT_ONCE = 16
@@ -59,7 +56,7 @@ class Share:
     line_bytes: int | None = 0
     stored_bytes: int | None = 0
     growth_bytes: int | None = 0
-    services: list["Share"] = field(default_factory=list)
+    services: list[Share] = field(default_factory=list)
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,7 +130,7 @@ class StorageUsage:
         return chunks, list(index.missing)
 
 
-async def _for_each(
+async def _for_each[T](
     tenants: Sequence[str], work: Callable[[str], Awaitable[tuple[T, list[str]]]]
 ) -> tuple[list[T], list[str]]:
     found: list[T] = []

@@ -84,7 +84,7 @@ class QuerierBackend:
     usage: StorageUsage
     partial_source: EntrySource | None
 
-    def restricted_to(self, policy: LabelPolicy) -> "QuerierBackend":
+    def restricted_to(self, policy: LabelPolicy) -> QuerierBackend:
         """Return the services as a caller with this policy may use them.
 
         Those that are not replaced here cannot hide streams. `api.auth.gates` keeps
@@ -95,11 +95,11 @@ class QuerierBackend:
             tails=self.tails.restricted_to(policy),
         )
 
-    def allowing_partial(self) -> "QuerierBackend":
+    def allowing_partial(self) -> QuerierBackend:
         """Return services that warn of missing entries; tails still fail."""
         return self._with_queries(self.queries.allowing_partial(self.partial_source))
 
-    def _with_queries(self, queries: Querier) -> "QuerierBackend":
+    def _with_queries(self, queries: Querier) -> QuerierBackend:
         return replace(
             self,
             queries=queries,
@@ -112,7 +112,7 @@ class QuerierBackend:
 @dataclass(frozen=True, slots=True)
 class CompactorBackend:
     compactor: Compactor
-    sinks: "Sequence[Sink]"
+    sinks: Sequence[Sink]
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,4 +139,4 @@ class Backends:
     querier: QuerierBackend | None = None
     compactor: CompactorBackend | None = None
     ruler: RulerBackend | None = None
-    feeder: "FeederParts | None" = None
+    feeder: FeederParts | None = None

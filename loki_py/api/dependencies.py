@@ -7,7 +7,7 @@ Each alias, such as `Tenant`, declares the type that its function returns. mypy 
 only the function, so a test checks that the alias's type matches the return type.
 """
 
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 from fastapi import Depends
 
@@ -37,8 +37,6 @@ from loki_py.ruler.trial import RuleTrials
 from loki_py.ruler.webhooks import Webhooks
 from loki_py.storage.abc import ObjectStore
 
-T = TypeVar("T")
-
 
 async def one_tenant(request: LokiRequest) -> str:
     return request.caller.tenant
@@ -49,7 +47,7 @@ async def several_tenants(request: LokiRequest) -> str:
     return request.caller.tenant
 
 
-def _present(backend: T | None) -> T:
+def _present[T](backend: T | None) -> T:
     if backend is None:
         raise RequestRejected("not found", status=404)
     return backend

@@ -35,7 +35,7 @@ class Front:
 
     def __init__(
         self,
-        make: Callable[[], "ApiServer"],
+        make: Callable[[], ApiServer],
         pushes: Mapping[str, ASGIApp],
         context: ApiContext,
         *,
@@ -50,7 +50,7 @@ class Front:
         guarded = refusing(self._entry, sites, self._may_be_linked, context.audit)
         self._app = with_sockets(with_headers(guarded, context.headers))
 
-    async def routes(self) -> "ApiServer":
+    async def routes(self) -> ApiServer:
         """Return the routes; the first call builds them."""
         async with self._build_lock:
             if self._routes is None:

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING
 
 from prometheus_client import CollectorRegistry
 
@@ -25,8 +25,6 @@ if TYPE_CHECKING:
     from loki_py.cluster.transport.dispatch import Calls
     from loki_py.workers.link import Link
     from loki_py.workers.pool import WorkerPool
-
-T_co = TypeVar("T_co", covariant=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,8 +55,8 @@ class Base:
     security_digests: dict[str, bytes] = field(default_factory=dict)
     mirror: Mirror = field(default_factory=Mirror)
     quotas: Quotas = field(default_factory=Quotas)
-    workers: "WorkerPool | None" = None
-    main: "Link | None" = None
+    workers: WorkerPool | None = None
+    main: Link | None = None
 
     @property
     def clock(self) -> Clock:
@@ -66,7 +64,7 @@ class Base:
 
 
 @dataclass(frozen=True, slots=True)
-class Component(Generic[T_co]):
+class Component[T]:
     """A component that is constructed but not started.
 
     Attributes:
@@ -77,7 +75,7 @@ class Component(Generic[T_co]):
         calls: what it serves to the other members of a cluster.
     """
 
-    backend: T_co
+    backend: T
     services: Mapping[str, Service]
     checks: Sequence[ReadinessCheck] = ()
-    calls: "Sequence[Calls]" = ()
+    calls: Sequence[Calls] = ()

@@ -44,7 +44,7 @@ class Deletion:
 class RecordedRetentions:
     """The `AcceptedRetentions` of a main process."""
 
-    def __init__(self, base: Base, cluster: "Cluster | None") -> None:
+    def __init__(self, base: Base, cluster: Cluster | None) -> None:
         self._base, self._cluster = base, cluster
         rules = ActiveRetentionRules(base.overrides)
         self._records = Installations(base.store.store, rules, base.instance_id)
@@ -58,14 +58,14 @@ class RecordedRetentions:
         )
 
 
-async def installation_id(base: Base, cluster: "Cluster | None") -> str:
+async def installation_id(base: Base, cluster: Cluster | None) -> str:
     if cluster is not None:
         return await cluster.rings.identity.stored_cluster_id()
     common, new_id = base.config.common, new_ulid(base.clock.now_ns())
     return await asyncio.to_thread(id_in_directory, Path(common.path_prefix), new_id)
 
 
-def deletion_of(base: Base, cluster: "Cluster | None") -> Deletion:
+def deletion_of(base: Base, cluster: Cluster | None) -> Deletion:
     own, overrides, clock = base.config.compactor, base.overrides, base.clock
     if not own.retention_enabled:
         return Deletion()

@@ -47,12 +47,12 @@ class Environment(Protocol):
 
     def kv_of(self, config: Config) -> KvStore: ...
 
-    def network(self) -> "Network": ...
+    def network(self) -> Network: ...
 
     def job_runner_of(self, config: Config, instance_id: str) -> JobRunner:
         """Return the runner for a compactor's jobs."""
 
-    async def spawn_worker(self, link: "Link", *, threads_count: int) -> "Child":
+    async def spawn_worker(self, link: Link, *, threads_count: int) -> Child:
         """Start a worker process, and connect the link to it. Raises: OSError."""
 
     def terminate(self) -> None:
@@ -93,12 +93,12 @@ class SystemEnvironment:
 
         return EtcdKv(config.common.ring.kvstore.etcd)
 
-    def network(self) -> "Network":
+    def network(self) -> Network:
         from loki_py.cluster.transport.network import TcpNetwork
 
         return TcpNetwork()
 
-    async def spawn_worker(self, link: "Link", *, threads_count: int) -> "Child":
+    async def spawn_worker(self, link: Link, *, threads_count: int) -> Child:
         from loki_py.app.children.worker_sockets import spawn
 
         return await spawn(link, threads_count=threads_count)

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 def feeder_component(
     base: Base, ingesters: Ingesters, deletion: Deletion, backfill: Backfill | None
-) -> "Component[FeederParts]":
+) -> Component[FeederParts]:
     """Return the feeder of a process with `feeder.sources`.
 
     Args:
@@ -64,7 +64,7 @@ def feeder_component(
     return Component(FeederParts(feeder, lister, queue), services)
 
 
-def _source_clients(config: Config) -> "dict[str, SourceBucket]":
+def _source_clients(config: Config) -> dict[str, SourceBucket]:
     """Return the client for each source bucket. Raises: ConfigInvalid, Unavailable."""
     # ruff: disable[PLC0415]
     from loki_py.importing.buckets.cloud import CloudBucket

@@ -65,7 +65,7 @@ class Ingesters:
     """
 
     own: Ingester | None = None
-    cluster: "Cluster | None" = None
+    cluster: Cluster | None = None
     sink: EntrySink
     rates: Rates
     source: EntrySource
@@ -140,7 +140,7 @@ def ingesters_of(base: Base) -> Ingesters:
 
 
 def ingester_component(
-    base: Base, ingester: Ingester, cluster: "Cluster | None"
+    base: Base, ingester: Ingester, cluster: Cluster | None
 ) -> Component[Shutdown]:
     service = ingester if cluster else _alone(base, ingester)
     membership = cluster.membership if cluster else None

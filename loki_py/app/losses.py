@@ -39,7 +39,7 @@ class LossNews:
         notify: calls the listeners of all processes.
     """
 
-    def __init__(self, base: Base, cluster: "Cluster | None") -> None:
+    def __init__(self, base: Base, cluster: Cluster | None) -> None:
         self.listeners: list[Callable[[str], None]] = []
         if base.workers is not None:
             self.listeners.append(base.workers.index_changed)

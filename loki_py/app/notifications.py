@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 def notifications_of(
     base: Base,
-    cluster: "Cluster | None",
+    cluster: Cluster | None,
     topic: str,
     *,
     changed: Callable[[str], None],

@@ -117,7 +117,7 @@ class RuleQueries:
 
 
 def ruler_component(
-    base: Base, cluster: "Cluster | None", reads: ReadPath
+    base: Base, cluster: Cluster | None, reads: ReadPath
 ) -> Component[RulerBackend]:
     """Construct the ruler; raise ConfigInvalid if a relabelling step is invalid."""
     own, store, clock = base.config.ruler, base.store.store, base.clock

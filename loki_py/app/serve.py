@@ -222,9 +222,7 @@ def _web_ui_url(config: Config) -> str:
     return f"{scheme}://{host}:{server.http_listen_port}{server.http_path_prefix}/"
 
 
-async def _run(
-    wired: Wired, http: "asyncio.Task[None]", page: Mapping[str, str]
-) -> int:
+async def _run(wired: Wired, http: asyncio.Task[None], page: Mapping[str, str]) -> int:
     """Start the services and wait for the HTTP server to stop.
 
     Args:

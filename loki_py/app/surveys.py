@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from functools import partial
 from heapq import nsmallest
 from operator import attrgetter
-from typing import TypeVar
 
 from loki_py.api import topics
 from loki_py.app.base import Base
@@ -19,8 +18,6 @@ from loki_py.errors import Unavailable
 from loki_py.model.query_records import QueryScope
 from loki_py.model.tenant_loads import ProcessLoads, TenantLoad
 from loki_py.querier.running import RunningQueries
-
-T = TypeVar("T")
 
 WORKER_S_MAX = 1.5
 """A worker that has not responded by then is left out."""
@@ -84,7 +81,7 @@ class _Answers:
             {n: each for n, each in found.items() if n and asked.tenant in {None, n}},
         )
 
-    async def _from_all(
+    async def _from_all[T](
         self, call: Callable[[RunningQueries], Awaitable[list[T]]]
     ) -> list[T]:
         async def from_one(queries: RunningQueries) -> list[T]:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, fields
 from importlib.metadata import version as version_of
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from prometheus_client import CollectorRegistry
 from starlette.types import ASGIApp, Receive, Scope, Send
@@ -73,7 +73,6 @@ if TYPE_CHECKING:
     from loki_py.importing.feeder.status import FeederParts
     from loki_py.workers.pool import WorkerPool
 
-T = TypeVar("T")
 
 _log = logger_of("feeder")
 
@@ -108,7 +107,7 @@ class Wired:
     pushes: DistributorBackend | None
     ingesters: Ingesters
     loop_lag: LoopLag
-    workers: "WorkerPool | None"
+    workers: WorkerPool | None
 
     def flushes_on_stop(self) -> bool:
         """Return whether a stop would upload all entries."""
@@ -143,7 +142,7 @@ class _Components:
     distributor: Component[DistributorBackend] | None
     compactor: Component[CompactorBackend] | None
     ruler: Component[RulerBackend] | None
-    feeder: "Component[FeederParts] | None"
+    feeder: Component[FeederParts] | None
 
     def by_name(self) -> dict[str, Component[object]]:
         """Return the components that run, in start order."""
@@ -364,7 +363,7 @@ def _components_of(
     return _Components(ingester, querier, distributor, compactor, ruler, feeder)
 
 
-def _backend_of(component: Component[T] | None) -> T | None:
+def _backend_of[T](component: Component[T] | None) -> T | None:
     return component.backend if component else None
 
 
@@ -405,7 +404,7 @@ def _front_of(
 ) -> Front:
     process = backends.process
 
-    def routes() -> "ApiServer":
+    def routes() -> ApiServer:
         # Import late, because loading FastAPI would slow startup; see `api.front`.
         from loki_py.app.routes import server_of  # noqa: PLC0415
 

@@ -72,7 +72,7 @@ def damage_of(folder: Path, place: str, ref: PackRef | None) -> str:
     """
     try:
         _check(folder, place, ref)
-    except (UnknownVersion, Undecodable):
+    except UnknownVersion, Undecodable:
         return ""  # its bytes are as they were written
     except (CorruptData, msgspec.DecodeError, UnicodeError, RecursionError) as error:
         return str(error)

@@ -51,7 +51,7 @@ def local_findings(wal: Path, blocks: Path) -> Iterator[Finding]:
         yield Finding(f"{path} has unreadable bytes of the WAL", _MOVE_AWAY)
 
 
-def _checked(path: Path, check: Callable[["pa.Buffer"], None]) -> Iterator[Finding]:
+def _checked(path: Path, check: Callable[[pa.Buffer], None]) -> Iterator[Finding]:
     try:
         check(pa.py_buffer(path.read_bytes()))
     except FileNotFoundError:
@@ -60,7 +60,7 @@ def _checked(path: Path, check: Callable[["pa.Buffer"], None]) -> Iterator[Findi
         yield Finding(error.problem_of(str(path)), repair_of(error, _RESTORE))
 
 
-def check_segment(buffer: "pa.Buffer") -> None:
+def check_segment(buffer: pa.Buffer) -> None:
     """Raises: CorruptData."""
     try:
         decode_header(buffer)
@@ -74,7 +74,7 @@ def check_segment(buffer: "pa.Buffer") -> None:
             raise CorruptData(f"at byte {found.offset}: {found.reason}")
 
 
-def _check_blocks(buffer: "pa.Buffer") -> None:
+def _check_blocks(buffer: pa.Buffer) -> None:
     for row in block_file_rows(buffer):
         if is_damaged(row):
             raise CorruptData(row["state"])

@@ -9,7 +9,7 @@ import os
 from collections.abc import Callable, Collection, Iterator, Mapping
 from enum import IntEnum, auto
 from pathlib import Path
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import msgspec
 
@@ -24,7 +24,7 @@ from loki_py.storage.journal import lasting_of
 
 VERSION = 1
 
-Parts: TypeAlias = list[tuple[Path, str]]
+type Parts = list[tuple[Path, str]]
 """Folders of the store, each with its place."""
 
 

@@ -7,7 +7,7 @@ Times are in nanoseconds, and ranges are inclusive. Pure.
 
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
@@ -20,7 +20,7 @@ from loki_py.chunks.pack.format import FORMAT_VERSION
 from loki_py.errors import CorruptData
 from loki_py.shapes.masked import Detail
 
-Row: TypeAlias = Mapping[str, Any]
+type Row = Mapping[str, Any]
 
 OK = "ok"
 NOT_CHECKED = "not checked"
@@ -30,7 +30,7 @@ def is_damaged(row: Row) -> bool:
     return row.get("state", OK) not in {OK, NOT_CHECKED}
 
 
-def pack_rows(buffer: "pa.Buffer", *, check: bool = True) -> Iterator[Row]:
+def pack_rows(buffer: pa.Buffer, *, check: bool = True) -> Iterator[Row]:
     """Yield rows that describe the pack, its sections, row groups and chunks.
 
     Raises: CorruptData if the buffer has no valid pack footer.
@@ -63,7 +63,7 @@ def pack_rows(buffer: "pa.Buffer", *, check: bool = True) -> Iterator[Row]:
     yield from chunks.iter_rows(named=True)
 
 
-def block_file_rows(buffer: "pa.Buffer", *, check: bool = True) -> Iterator[Row]:
+def block_file_rows(buffer: pa.Buffer, *, check: bool = True) -> Iterator[Row]:
     """Yield rows that describe the file, its tenants, blocks and streams.
 
     Raises: CorruptData if the header, footer or trailer is invalid.
@@ -117,7 +117,7 @@ def _sections_of(footer: PackFooter) -> dict[str, list[ByteRange]]:
 
 
 def _ranges_state(
-    buffer: "pa.Buffer", footer: PackFooter, ranges: Sequence[ByteRange]
+    buffer: pa.Buffer, footer: PackFooter, ranges: Sequence[ByteRange]
 ) -> str:
     try:
         footer.checksums.checked(buffer, ranges)

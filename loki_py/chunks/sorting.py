@@ -172,13 +172,13 @@ def _entry_ids(batch: EntryBatch, keys: Sequence[npt.NDArray[np.integer]]) -> _I
     return _group_ids(columns)
 
 
-def _text_ids(values: "pa.Array") -> _Ints:
+def _text_ids(values: pa.Array) -> _Ints:
     codes = pc.dictionary_encode(values).indices.fill_null(-1)
     ids: _Ints = codes.to_numpy(zero_copy_only=False).astype(np.int64)
     return ids
 
 
-def _rest_ids(rest: "pa.MapArray") -> _Ints:
+def _rest_ids(rest: pa.MapArray) -> _Ints:
     # A Python loop is fine here. It sees only suspected duplicates, and only for
     # tenants with more metadata names than columns.
     seen: dict[object, int] = {}

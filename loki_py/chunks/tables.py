@@ -39,7 +39,7 @@ def table_of_text(text: str, columns: dict[str, type[pl.DataType]]) -> pl.DataFr
     return table
 
 
-def texts_of_lists(lists: "pa.ListArray") -> list[list[str]]:
+def texts_of_lists(lists: pa.ListArray) -> list[list[str]]:
     # Three times faster than to_pylist of the lists themselves.
     texts = lists.flatten().to_pylist()
     ends = np.cumsum(lists.value_lengths().to_numpy()).tolist()
@@ -47,12 +47,12 @@ def texts_of_lists(lists: "pa.ListArray") -> list[list[str]]:
 
 
 def numbers_of(
-    table: "pa.RecordBatch", names: Sequence[str]
+    table: pa.RecordBatch, names: Sequence[str]
 ) -> dict[str, npt.NDArray[Any]]:
     return {name: table[name].to_numpy(zero_copy_only=False) for name in names}
 
 
-def starts_of(number: "pa.Array", count: int) -> npt.NDArray[np.int64]:
+def starts_of(number: pa.Array, count: int) -> npt.NDArray[np.int64]:
     """Return the row at which each value in range(count) starts, then the end row.
 
     Args:

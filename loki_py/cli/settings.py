@@ -3,7 +3,6 @@
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import TypeAlias
 
 from loki_py.app.checks.retention_log import log_retention
 from loki_py.app.container import with_reachable_ports
@@ -18,7 +17,7 @@ from loki_py.config.runtime_files import errors_at
 from loki_py.config.schema import Config
 from loki_py.errors import ConfigInvalid
 
-Notes: TypeAlias = Sequence[tuple[str, str]]
+type Notes = Sequence[tuple[str, str]]
 """Loki's keys that behave differently here, each with a note on the difference."""
 
 LINES_LISTED_MAX = 10

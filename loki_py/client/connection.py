@@ -23,6 +23,7 @@ from loki_py.client.pools import (
     cause_of,
     close_pools,
     new_manager,
+    tls_context,
 )
 from loki_py.errors import LokiError
 
@@ -164,10 +165,7 @@ class Server:
         """Return the TLS settings; None for plain HTTP."""
         if self.parts.scheme == "http":
             return None
-        context = ssl.create_default_context(cafile=self.ca_file)
-        if not self.verify_tls:
-            context.check_hostname = False
-            context.verify_mode = ssl.CERT_NONE
+        context = tls_context(self.ca_file, verify=self.verify_tls)
         if self.certificate is not None:
             context.load_cert_chain(*self.certificate)
         return context

@@ -1,8 +1,9 @@
-"""urllib3's connection pools, as the client and the ruler use them."""
+"""urllib3's connection pools, and TLS settings for every outgoing HTTP call."""
 
 import base64
 import logging
 import re
+import ssl
 import warnings
 from collections.abc import Mapping
 from contextlib import suppress
@@ -37,6 +38,22 @@ def new_manager(
         headers["proxy-authorization"] = basic_auth(unquote(address.auth))
     bare = address._replace(auth=None).url
     return urllib3.ProxyManager(bare, proxy_headers=headers, **options)
+
+
+def tls_context(ca_file: str | None, *, verify: bool = True) -> ssl.SSLContext:
+    """Return TLS settings that trust `ca_file`, or else the system's authorities.
+
+    Python's strict checks are off, as in Loki. They refuse many private authorities,
+    such as one that `openssl req -x509` makes without a key usage.
+
+    Raises: OSError.
+    """
+    context = ssl.create_default_context(cafile=ca_file or None)
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    if not verify:
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
+    return context
 
 
 def basic_auth(credentials: str) -> str:

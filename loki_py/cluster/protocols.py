@@ -7,7 +7,7 @@ distributor and the querier call one ingester, or an object that represents all 
 import hmac
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Generic, NamedTuple, Protocol, TypeAlias, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 from loki_py.errors import LokiError, Unavailable
 from loki_py.model.batch import EntryBatch
@@ -20,8 +20,6 @@ from loki_py.scan.fragments import Fragment
 from loki_py.scan.range_digests import NO_DIGESTS, RangeDigests
 from loki_py.scan.spec import NOTHING_SKIPPED, Scan, Skipped
 from loki_py.scan.versions import Changes
-
-T_co = TypeVar("T_co", covariant=True)
 
 CALLS = "calls"
 """The name under which a ring entry advertises its version of the gRPC protocol."""
@@ -74,7 +72,7 @@ class PushResult:
     rejected: Mapping[int, LokiError] = field(default_factory=dict)
     discards: Sequence[Discard] = ()
 
-    def renumbered(self, positions: Sequence[int]) -> "PushResult":
+    def renumbered(self, positions: Sequence[int]) -> PushResult:
         """Return the result with stream n at `positions[n]`."""
         if not self.rejected:
             return self
@@ -127,19 +125,19 @@ class Selection:
     changes: Changes = field(default_factory=Changes)
 
 
-class WithWarnings(NamedTuple, Generic[T_co]):
+class WithWarnings[T](NamedTuple):
     """A result, and warnings about entries that it may lack."""
 
-    value: T_co
+    value: T
     warnings: Sequence[str] = ()
 
 
-def warnings_of(results: Iterable[WithWarnings[object]]) -> tuple[str, ...]:
+def warnings_of(results: Iterable[WithWarnings[Any]]) -> tuple[str, ...]:
     """Return the warnings of all results, each once."""
     return tuple(dict.fromkeys(text for each in results for text in each.warnings))
 
 
-OnDecided: TypeAlias = Callable[[Collection[str], PushResult], None]
+type OnDecided = Callable[[Collection[str], PushResult], None]
 """Receives some tenants of a group, and the result for their streams."""
 
 

@@ -44,7 +44,7 @@ class FileSummary:
     line_bytes: int = 0
 
     @classmethod
-    def of(cls, key: str, file: IndexFile) -> "FileSummary":
+    def of(cls, key: str, file: IndexFile) -> FileSummary:
         oldest, newest = file.chunks["from"].min(), file.chunks["through"].max()
         return cls(
             key,
@@ -95,7 +95,7 @@ class FileSummary:
         is_of_day = day_of(self.oldest_ns) == self.day == day_of(self.newest_ns)
         return is_of_day and not self.has_duplicates
 
-    def overlaps(self, other: "FileSummary") -> bool:
+    def overlaps(self, other: FileSummary) -> bool:
         """Return whether the time ranges of two files have a timestamp in common."""
         return self.oldest_ns <= other.newest_ns and other.oldest_ns <= self.newest_ns
 

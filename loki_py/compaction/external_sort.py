@@ -9,7 +9,6 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 from pathlib import Path
-from typing import TypeAlias
 
 import numpy as np
 import pyarrow as pa
@@ -28,7 +27,7 @@ SAMPLES_PER_STEP = 128
 """How many keys are sampled per STEP_BYTES of rows. A step may exceed STEP_BYTES by one
 sampling interval per run."""
 
-_Key: TypeAlias = tuple[int, int]
+type _Key = tuple[int, int]
 """A row's sort position: its key from `MergeOrder.keys_of`, and its timestamp."""
 
 _FIXED_COLUMNS = ("key", "stream", "timestamp", "line", "rest")
@@ -62,7 +61,7 @@ class _Run:
             )
 
 
-def _rows_before(table: "pa.RecordBatch", edge: _Key) -> int:
+def _rows_before(table: pa.RecordBatch, edge: _Key) -> int:
     keys, times = table.column(0).to_numpy(), table.column(2).to_numpy()
     first, last = keys.searchsorted(edge[0]), keys.searchsorted(edge[0], "right")
     return int(first + times[first:last].searchsorted(edge[1]))

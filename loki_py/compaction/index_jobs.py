@@ -136,7 +136,7 @@ def lack_shapes(space: Workspace, packs: Sequence[PackRef]) -> dict[str, bool]:
     def lacks_shapes(ref: PackRef) -> bool:
         try:
             footer = open_pack(space.store, ref).footer
-        except (CorruptData, ObjectNotFound):
+        except CorruptData, ObjectNotFound:
             return True  # so that its merge reports the damage
         return not footer.knows_shapes and footer.rows >= shape_writer.ROWS_MIN
 

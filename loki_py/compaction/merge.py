@@ -136,7 +136,7 @@ class MergeOrder:
         self, service: int, ranks: range, bytes_max: int
     ) -> Iterator[Pass]:
         is_own = self._service[self._chunks.stream] == service
-        own = InputChunks(*(column[is_own] for column in self._chunks))
+        own = InputChunks._make(column[is_own] for column in self._chunks)
         length = int(self._slice_ns[service])
         first = int(self._first_slice[service]) * length
         starts = range(first, int(self._through_ns[service]) + 1, length)

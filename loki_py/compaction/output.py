@@ -4,7 +4,7 @@ from bisect import bisect
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import BinaryIO, TypeAlias
+from typing import BinaryIO
 
 import numpy as np
 
@@ -16,8 +16,8 @@ COLUMN_CHUNKS_MAX = 50_000
 """A new pack is started after this many Parquet column chunks, because each takes 1 KB
 of a querier's memory."""
 
-NewWriter: TypeAlias = Callable[[ByteSink], PackWriter]
-Upload: TypeAlias = Callable[[Path, int], str]
+type NewWriter = Callable[[ByteSink], PackWriter]
+type Upload = Callable[[Path, int], str]
 """Stores a pack, given its file and a timestamp of its day; returns its key."""
 
 

@@ -6,7 +6,6 @@ Blocking; used by one thread at a time for each tenant.
 from collections import Counter
 from collections.abc import Hashable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
-from typing import Generic, TypeVar
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.compaction.catalog import Catalog
@@ -19,11 +18,9 @@ from loki_py.deletion.retention import retention_of
 from loki_py.deletion.store import DeleteStore
 from loki_py.model.tombstones import FIRST_NS, Tombstones
 
-K = TypeVar("K", bound=Hashable)
-
 
 @dataclass(slots=True)
-class AgeClock(Generic[K]):
+class AgeClock[K: Hashable]:
     """Measures the age of items, even if the wall clock is wrong or is being set."""
 
     clock: Clock

@@ -5,14 +5,11 @@ process it delays neither pushes nor queries, and all its memory is freed when i
 """
 
 from collections.abc import Callable
-from typing import Concatenate, ParamSpec, Protocol, TypeVar, cast
+from typing import Concatenate, Protocol, cast
 
 from loki_py.base.runtime.lanes import JOBS_MAX
 from loki_py.base.system.child_process import ChildProcess
 from loki_py.compaction.workspace import Workspace
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 MODULE = "loki_py.app.children.merge_process"
 
@@ -20,7 +17,7 @@ MODULE = "loki_py.app.children.merge_process"
 class JobRunner(Protocol):
     """Calls functions with a `Workspace`, usually in another process."""
 
-    def run(
+    def run[**P, T](
         self, job: Callable[Concatenate[Workspace, P], T], /, *a: P.args, **k: P.kwargs
     ) -> T:
         """Return the result of the job. Blocking; threads may run jobs at once.
@@ -44,7 +41,7 @@ class MergeProcess(ChildProcess):
     def __init__(self, settings: object) -> None:
         super().__init__(MODULE, settings, calls_max=JOBS_MAX)
 
-    def run(
+    def run[**P, T](
         self, job: Callable[Concatenate[Workspace, P], T], /, *a: P.args, **k: P.kwargs
     ) -> T:
         return cast("T", self.call((job, a, k)))

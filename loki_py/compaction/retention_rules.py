@@ -23,7 +23,7 @@ class RetentionRules(msgspec.Struct, frozen=True, omit_defaults=True):
     bytes_max: int = 0
     given: tuple[str, ...] = ()
 
-    def is_shorter_than(self, other: "RetentionRules") -> bool:
+    def is_shorter_than(self, other: RetentionRules) -> bool:
         """Return whether these rules may remove an entry that `other` retains."""
         return _is_lower(self.bytes_max, other.bytes_max) or _is_shorter(
             self.retention, other.retention
@@ -58,7 +58,7 @@ class InstallationRules(msgspec.Struct, frozen=True, omit_defaults=True):
         return self == InstallationRules(is_enabled=self.is_enabled)
 
     @property
-    def in_force(self) -> "InstallationRules":
+    def in_force(self) -> InstallationRules:
         return self if self.is_enabled else InstallationRules()
 
     @property
@@ -70,15 +70,13 @@ class InstallationRules(msgspec.Struct, frozen=True, omit_defaults=True):
     def of_tenant(self, tenant: str) -> RetentionRules:
         return self.tenants.get(tenant, self.defaults)
 
-    def is_shorter_than(self, other: "InstallationRules", tenant: str) -> bool:
+    def is_shorter_than(self, other: InstallationRules, tenant: str) -> bool:
         """Return whether these rules may remove a tenant's entry that `other` keeps."""
         other = other.in_force
         is_shorter = self.of_tenant(tenant).is_shorter_than(other.of_tenant(tenant))
         return is_shorter or _is_lower(self.disk_share_max, other.disk_share_max)
 
-    def until_confirmed(
-        self, before: "InstallationRules", tenant: str
-    ) -> RetentionRules:
+    def until_confirmed(self, before: InstallationRules, tenant: str) -> RetentionRules:
         """Return a tenant's rules, without a fall from days to less than a day."""
         now, then = self.of_tenant(tenant), before.in_force.of_tenant(tenant)
         retention = until_confirmed(now.retention, then.retention)
@@ -88,7 +86,7 @@ class InstallationRules(msgspec.Struct, frozen=True, omit_defaults=True):
             else now
         )
 
-    def lost_overrides(self, before: "InstallationRules", tenant: str) -> list[str]:
+    def lost_overrides(self, before: InstallationRules, tenant: str) -> list[str]:
         """Return the overrides removed since `before`, if retention is now shorter."""
         then, now = before.of_tenant(tenant), self.of_tenant(tenant)
         lost = [name for name in then.given if name not in now.given]

@@ -128,7 +128,7 @@ class Rewriter:
                 output.abandon()
         return output.entries
 
-    def _opened(self, pack: StoredPack) -> "_Input":
+    def _opened(self, pack: StoredPack) -> _Input:
         names = ("from", "through", "row_first", "rows")
         numbers = [pack.chunks[name].to_numpy() for name in names]
         stream = pack.chunks["stream"].to_numpy()

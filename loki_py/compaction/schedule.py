@@ -73,7 +73,7 @@ class Group(NamedTuple):
         return self.is_final or (has_windows and is_large)
 
     @classmethod
-    def alone(cls, file: FileSummary, live: Sequence[FileSummary]) -> "Group":
+    def alone(cls, file: FileSummary, live: Sequence[FileSummary]) -> Group:
         """Return the group that rewrites only those packs of a file that lose rows."""
         settled = pack_keys_of([file] if file.is_in_place else [])
         day = [each for each in live if each.day == file.day]

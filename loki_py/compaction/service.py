@@ -16,7 +16,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, S
 from dataclasses import dataclass, field
 from itertools import chain, islice
 from pathlib import Path
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import end_task, supervise
@@ -39,8 +39,6 @@ from loki_py.compaction.workspace import Overtaken
 from loki_py.errors import LokiError, NotReady
 from loki_py.model.losses import Loss
 from loki_py.storage.inventory import tenants_in
-
-T = TypeVar("T")
 
 IDLE_ROUNDS = 6
 """An idle tenant is listed only once in this many rounds, as listings cost money."""
@@ -296,7 +294,9 @@ class Compactor:
             return report.days[""].problem
         return ""
 
-    async def _run_exclusively(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
+    async def _run_exclusively[T](
+        self, work: Callable[[], Coroutine[Any, Any, T]]
+    ) -> T:
         """Run `work` exclusively, after any other work has ended.
 
         If the caller is cancelled, the work continues: its threads cannot be stopped.

@@ -12,7 +12,7 @@ owner does the same merge, the slower of the two discards its result.
 import contextlib
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field, replace
-from typing import ParamSpec, Protocol, TypeVar
+from typing import Protocol
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.lanes import Lanes, is_small
@@ -56,9 +56,6 @@ from loki_py.model.tombstones import FOR_EVER, Retention, Tombstones
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.inventory import keys_of, problem_of
 from loki_py.storage.ledger import Ledger
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 PASSES_MAX = 12
 """Maximum scheduling passes in a row; one merge can make another merge due."""
@@ -505,7 +502,7 @@ class TenantCompactor:
         if self._owns(self.tenant) is False:
             raise TenantLost("another compactor owns the tenant now")
 
-    async def _call(
+    async def _call[**P, T](
         self, step: Callable[P, T], *args: P.args, **options: P.kwargs
     ) -> T:
         """Do a blocking step that needs little memory."""
@@ -550,7 +547,7 @@ class TenantCompactor:
             async with lanes.admitted(self.tenant, job.line_bytes):
                 self._check_owned()
                 replaced = await lanes.call(self._merge, job, report)
-        except (NotReady, Overtaken, TenantLost):
+        except NotReady, Overtaken, TenantLost:
             raise
         except Exception as error:  # noqa: BLE001  # continue with other days
             report.failed(job.day, error)

@@ -93,7 +93,7 @@ class CheckedCatalog:
     errors: _Errors = field(default_factory=dict)
 
     @classmethod
-    def of(cls, store: ObjectStore, tenant: str) -> "CheckedCatalog":
+    def of(cls, store: ObjectStore, tenant: str) -> CheckedCatalog:
         missed: set[str] = set()
 
         def read(key: str) -> FileSummary | CorruptData | ObjectNotFound:

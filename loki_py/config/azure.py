@@ -1,10 +1,10 @@
 """The addresses of Azure's clouds, and its connection strings. Pure."""
 
 from dataclasses import dataclass, field
-from typing import Literal, NamedTuple, TypeAlias
+from typing import Literal, NamedTuple
 from urllib.parse import urlsplit
 
-AzureCloud: TypeAlias = Literal[
+AzureCloud = Literal[
     "AzureGlobal", "AzureChinaCloud", "AzureGermanCloud", "AzureUSGovernment"
 ]
 

@@ -6,7 +6,7 @@ import ssl
 from collections.abc import Callable, Mapping
 from importlib import resources
 from pathlib import Path
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from prometheus_client import CollectorRegistry, Gauge
 
@@ -28,7 +28,7 @@ WARN_LIFE_SHARE = 4
 """No warning is logged while more than 1/WARN_LIFE_SHARE of a certificate's lifetime is
 left, because some certificates last only hours."""
 
-ClientFiles: TypeAlias = tuple[bytes | None, ...]
+type ClientFiles = tuple[bytes | None, ...]
 """The arguments of `grpc.ssl_channel_credentials`."""
 
 _log = logger_of("certificates")

@@ -35,7 +35,7 @@ def _check_regex(text: str) -> str:
 def _check_zone(name: str) -> str:
     try:
         return name if name == "UTC" else ZoneInfo(name).key
-    except (ValueError, OSError, ZoneInfoNotFoundError):
+    except ValueError, OSError, ZoneInfoNotFoundError:
         raise ValueError("not a time zone such as UTC or Europe/Berlin") from None
 
 

@@ -2,12 +2,12 @@
 
 from collections.abc import Callable, Mapping, MutableMapping
 from contextlib import suppress
-from typing import Any, TypeAlias
+from typing import Any
 
 from loki_py.errors import ConfigInvalid
 
-Values: TypeAlias = MutableMapping[str, Any]
-Note: TypeAlias = Callable[[str, str], None]
+type Values = MutableMapping[str, Any]
+type Note = Callable[[str, str], None]
 """A callback that gets a config key and a message about how loki_py treats the key."""
 
 

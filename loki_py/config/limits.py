@@ -320,7 +320,7 @@ class Limits(Section):
 
     _given: frozenset[str] = PrivateAttr(frozenset())
     _is_reread: bool = PrivateAttr(default=False)
-    _parts: tuple["Limits", ...] = PrivateAttr(())
+    _parts: tuple[Limits, ...] = PrivateAttr(())
 
     def __eq__(self, other: object) -> bool:
         return self is other
@@ -337,18 +337,18 @@ class Limits(Section):
         """Whether releases up to 0.3.0 may have read another retention in the files."""
         return self._is_reread
 
-    def as_reread(self) -> "Limits":
+    def as_reread(self) -> Limits:
         limits = self.model_copy()
         limits._is_reread = True  # noqa: SLF001  # same class
         return limits
 
     @property
-    def parts(self) -> Sequence["Limits"]:
+    def parts(self) -> Sequence[Limits]:
         """The limits of each tenant of a query."""
         return self._parts or (self,)
 
     @classmethod
-    def of_several(cls, each: Sequence["Limits"], fields: dict[str, Any]) -> "Limits":
+    def of_several(cls, each: Sequence[Limits], fields: dict[str, Any]) -> Limits:
         """Return the limits of a query over several tenants, with these fields."""
         limits = each[0].model_copy(update=fields)
         limits._parts = tuple(each)  # noqa: SLF001  # same class
@@ -356,8 +356,8 @@ class Limits(Section):
 
     @classmethod
     def from_mapping(
-        cls, mapping: Mapping[str, Any], base: "Limits | None" = None
-    ) -> "Limits":
+        cls, mapping: Mapping[str, Any], base: Limits | None = None
+    ) -> Limits:
         """Return `base` overridden by `mapping`, whose keys are Loki's limit names.
 
         As in Loki, lists are replaced, and maps and most sections are merged. Without

@@ -21,9 +21,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import cache
 from pkgutil import get_data
-from typing import TypeAlias
 
-Tree: TypeAlias = "dict[str, Tree]"
+type Tree = "dict[str, Tree]"
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +44,7 @@ class Switch:
 class _Line:
     name: str
     rest: str
-    below: "list[_Line]" = field(default_factory=list)
+    below: list[_Line] = field(default_factory=list)
 
 
 @cache

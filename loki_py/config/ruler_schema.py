@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Mapping
-from typing import Annotated, ClassVar, Literal, Self, TypeVar
+from typing import Annotated, ClassVar, Literal, Self
 
 from pydantic import AfterValidator, BeforeValidator, Field, SecretStr, model_validator
 
@@ -17,8 +17,6 @@ from loki_py.config.sections import (
     ZeroMeans,
 )
 from loki_py.config.security_schema import ANY_TENANT
-
-SectionT = TypeVar("SectionT", bound=Section)
 
 _URL = r"https?://([^\s/]*@)?([\w.-]+|\[[0-9a-fA-F:.]+\])(:\d{1,5})?([/?]\S*)?"
 
@@ -363,7 +361,7 @@ class RulerStorageConfig(Section):
     local: LocalRulesConfig = LocalRulesConfig.model_construct()
 
 
-def with_overrides(base: SectionT, own: SectionT) -> SectionT:
+def with_overrides[SectionT: Section](base: SectionT, own: SectionT) -> SectionT:
     """Return `base`, overridden by the keys that were set in `own`."""
     changes = {name: getattr(own, name) for name in own.model_fields_set}
     for name, value in changes.items():

@@ -490,7 +490,7 @@ class Config(Section):
         self.feeder.check_tenants(only, is_required=self.auth_enabled)
         self.syslog.check_tenant(only, is_required=self.auth_enabled)
 
-    def as_reread(self) -> "Config":
+    def as_reread(self) -> Config:
         """Return the settings with `Limits.is_reread` set for all tenants."""
         return self.model_copy(update={"limits": self.limits.as_reread()})
 

@@ -4,7 +4,7 @@ import re
 from collections.abc import Mapping
 from decimal import Decimal
 from functools import cache
-from typing import Annotated, Any, ClassVar, TypeAlias, get_args, get_origin
+from typing import Annotated, Any, ClassVar, get_args, get_origin
 
 from pydantic import (
     AfterValidator,
@@ -87,7 +87,7 @@ ONLY_SET = PlainSerializer(
 """Prints only those keys of a section that were set."""
 
 
-ZeroMeans: TypeAlias = Mapping[str, object]
+type ZeroMeans = Mapping[str, object]
 
 
 class Section(BaseModel):

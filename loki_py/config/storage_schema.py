@@ -296,7 +296,7 @@ class StorageConfig(Section):
     """
 
     prefix: Annotated[str, AfterValidator(_check_prefix)] = ""
-    former: "StorageConfig | None" = Field(None, exclude=True)
+    former: StorageConfig | None = Field(None, exclude=True)
     filesystem: FilesystemConfig = FilesystemConfig.model_construct()
     s3: S3Config = S3Config.model_construct()
     azure: AzureConfig = AzureConfig.model_construct()

@@ -83,7 +83,7 @@ class _Loader(yaml.SafeLoader):
         """Construct a node's value; report an invalid value with its line number."""
         try:
             value = super().construct_object(node, deep)
-        except (ArithmeticError, AttributeError, LookupError, TypeError, ValueError):
+        except ArithmeticError, AttributeError, LookupError, TypeError, ValueError:
             raise ConstructorError(
                 problem="not a value of its type", problem_mark=node.start_mark
             ) from None

@@ -13,7 +13,7 @@ def parse_zone(name: str) -> tzinfo | None:
         return zones[name.lower()]
     try:
         return ZoneInfo(name)
-    except (ValueError, OSError, ZoneInfoNotFoundError):
+    except ValueError, OSError, ZoneInfoNotFoundError:
         raise ValueError(
             f"{name!r} is not Local, UTC or a name such as Europe/Berlin"
         ) from None

@@ -34,7 +34,7 @@ class Due:
 
     def within(
         self, *, oldest_ns: int, newest_ns: int, applied: Collection[str]
-    ) -> "Due | None":
+    ) -> Due | None:
         """Return the reasons that can apply to entries in an inclusive time range.
 
         Args:

@@ -40,7 +40,7 @@ class Horizon(msgspec.Struct, frozen=True):
     retention: Retention | None = None
     version: int = VERSION
 
-    def covers(self, other: "Horizon") -> bool:
+    def covers(self, other: Horizon) -> bool:
         is_later = self.at_ns >= other.at_ns and self.until_ns >= other.until_ns
         return is_later and self.retention == other.retention
 

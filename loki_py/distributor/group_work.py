@@ -8,7 +8,7 @@ Pure.
 """
 
 from collections.abc import Hashable, Sequence
-from typing import NamedTuple, Protocol, TypeAlias
+from typing import NamedTuple, Protocol
 
 from loki_py.config.limits import Limits
 from loki_py.distributor.preparation import (
@@ -90,7 +90,7 @@ class Push(NamedTuple):
     now_ns: int
 
 
-Outcome: TypeAlias = tuple[Sequence[int], Sequence[Prepared] | Exception]
+type Outcome = tuple[Sequence[int], Sequence[Prepared] | Exception]
 """The positions of some pushes, and their error or their parts of one joined batch."""
 
 

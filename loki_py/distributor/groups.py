@@ -40,7 +40,7 @@ class Group:
 
     pushes: list[PendingPush]
     queued_bytes: int
-    on_closed: "Callable[[Group, int], None]"
+    on_closed: Callable[[Group, int], None]
     is_open: bool = True
 
     def close(self, count: int, *, push_bytes_max: int = 0) -> None:
@@ -75,7 +75,7 @@ class PushGroups:
 
     def submit(
         self, pending: PendingPush, size_bytes: int
-    ) -> "asyncio.Future[Sequence[PartResult]]":
+    ) -> asyncio.Future[Sequence[PartResult]]:
         """Queue a push, and return its `done`."""
         self._queue(pending, size_bytes)
         self._advance()

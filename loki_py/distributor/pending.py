@@ -7,7 +7,6 @@ import asyncio
 from collections import Counter, deque
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import TypeAlias
 
 from loki_py.cluster.protocols import STORED, TOO_FAR_BEHIND, PushResult
 from loki_py.distributor.group_work import Push
@@ -19,7 +18,7 @@ from loki_py.distributor.sender import Sender
 from loki_py.errors import RequestRejected, Unavailable
 from loki_py.model.batch import EntryBatch
 
-PartResult: TypeAlias = tuple[Prepared, PushResult]
+type PartResult = tuple[Prepared, PushResult]
 """A part and its result, whose positions refer to the label sets of its `joined`."""
 
 

@@ -136,7 +136,7 @@ class Prepared(NamedTuple):
     refusals: Refusals | None
 
     @classmethod
-    def unchecked(cls, batch: EntryBatch) -> "Prepared":
+    def unchecked(cls, batch: EntryBatch) -> Prepared:
         """Count entries without validating them; the result must not be stored."""
         sizes = batch.total_line_bytes(), batch.total_metadata_bytes()
         received = Received(len(batch), *sizes)
@@ -192,7 +192,7 @@ class Preparation:
             verdict = replace(verdict, batch=without_empty_metadata(verdict.batch))
         enriched = self._enriched(verdict, limits)
         accepted = JoinedBatch(enriched, pushes.row_edges, pushes.stream_edges)
-        accepted_bytes = [*map(add, *sizes)]
+        accepted_bytes = [*map(add, *sizes, strict=True)]
         reasons: list[Refusals | None] = [None] * len(pushes)
         if is_truncated is not None or verdict.refused is not None:
             by_row = batch.line_bytes() + metadata_bytes
@@ -211,7 +211,7 @@ class Preparation:
                         tenants[at], own, own.metadata_bytes(), limits, now_ns
                     ).refusals
         columns = (
-            map(Received, counts, *sizes),
+            map(Received, counts, *sizes, strict=True),
             accepted_bytes,
             [0] * len(pushes) if is_truncated is None else pushes.sums_of(is_truncated),
             reasons,
@@ -357,7 +357,7 @@ def without_empty_metadata(batch: EntryBatch) -> EntryBatch:
     return replace(batch, metadata_rest=with_pairs(rest, has_value))
 
 
-def _with_values(column: "pa.LargeStringArray") -> "pa.LargeStringArray":
+def _with_values(column: pa.LargeStringArray) -> pa.LargeStringArray:
     """Replace empty strings with null; return the same column if there are none."""
     if not has_empty(column):
         return column
@@ -392,7 +392,7 @@ def plain_name(name: str) -> str:
     return normalized_name(name)
 
 
-def _plain_rest(batch: EntryBatch) -> "pa.MapArray | None":
+def _plain_rest(batch: EntryBatch) -> pa.MapArray | None:
     rest = batch.metadata_rest
     if rest is None:
         return None
@@ -406,7 +406,7 @@ def _plain_rest(batch: EntryBatch) -> "pa.MapArray | None":
     return _with_distinct_names(renamed)
 
 
-def _with_distinct_names(rest: "pa.MapArray") -> "pa.MapArray":
+def _with_distinct_names(rest: pa.MapArray) -> pa.MapArray:
     """Resolve the names that an entry has several times, as `add_column` does."""
     offsets = np.asarray(rest.offsets)
     used = slice(offsets[0], offsets[-1])

@@ -46,7 +46,7 @@ class BodyKey(NamedTuple):
     crc: int
 
     @classmethod
-    def of(cls, body: bytes) -> "BodyKey":
+    def of(cls, body: bytes) -> BodyKey:
         return cls(len(body), crc32c(body))
 
 
@@ -127,7 +127,7 @@ class RateLimiter:
             charge = Charge(tenant, known.entries_count, known.size_bytes)
             self.check(charge, limits, now_ns=now_ns)
 
-    def check(self, charge: "Charge", limits: Limits, *, now_ns: int) -> None:
+    def check(self, charge: Charge, limits: Limits, *, now_ns: int) -> None:
         """Raise IngestionRateExceeded if `take` would do so; take nothing."""
         tenant = charge.tenant
         bucket = self._filled(tenant, limits, now_ns, charge.size_bytes)

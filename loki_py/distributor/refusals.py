@@ -84,7 +84,7 @@ class Refusals:
         self.statuses.add(status)
         self._count_message(message, times)
 
-    def add(self, others: "Refusals") -> None:
+    def add(self, others: Refusals) -> None:
         """Add the refusals of another part of the push."""
         for message, times in others.messages.items():
             self._count_message(message, times)

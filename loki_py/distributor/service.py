@@ -199,7 +199,7 @@ class Distributor:
 
     def _submit_alone(
         self, push: Push, batch: EntryBatch
-    ) -> "asyncio.Future[Sequence[PartResult]]":
+    ) -> asyncio.Future[Sequence[PartResult]]:
         pending = PendingPush(push)
         self._large_pushes.start(self._ingest(LargePush([pending], batch)))
         return pending.done

@@ -3,13 +3,11 @@
 A group of any size is then routed and counted with a few operations per ingester. Pure.
 """
 
-from typing import TypeAlias
-
 import numpy as np
 
 from loki_py.model.results import Mask
 
-StreamSet: TypeAlias = int
+type StreamSet = int
 
 
 def set_of_range(start: int, end: int) -> StreamSet:

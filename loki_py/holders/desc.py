@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import msgspec
 
@@ -97,9 +97,9 @@ class RepairMarker(_Disk):
     repair: Repair
 
 
-Key: TypeAlias = Holder | RepairMarker
+type Key = Holder | RepairMarker
 
-Keys: TypeAlias = Mapping[str, Key]
+type Keys = Mapping[str, Key]
 """The holders and markers of one ring, by the names of their keys."""
 
 

@@ -10,7 +10,6 @@ marker waits for its former name.
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from functools import partial
-from typing import TypeAlias
 
 from loki_py.base.runtime.clock import Clock, new_ulid
 from loki_py.base.runtime.logs import logger_of
@@ -35,10 +34,10 @@ from loki_py.ring.settings import RingSettings
 ATTEMPTS_MAX = 1_000
 """Maximum attempts per change; an attempt is retried only after a write conflict."""
 
-Changes: TypeAlias = Mapping[str, Key | None]
+type Changes = Mapping[str, Key | None]
 """The new value of each changed key, by name; None deletes the key."""
 
-Decide: TypeAlias = Callable[[Holder | None], tuple[Holder, str | None]]
+type Decide = Callable[[Holder | None], tuple[Holder, str | None]]
 """A callback that receives the holder key that ours will replace, if any. It
 returns our new key and, if the stored key's entries are lost, the repair's cause."""
 

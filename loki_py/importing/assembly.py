@@ -227,5 +227,5 @@ def _batch_of(
     return within_columns_max(batch)
 
 
-def arrow_of(texts: pl.Series) -> "pa.LargeStringArray":
+def arrow_of(texts: pl.Series) -> pa.LargeStringArray:
     return texts.rechunk().to_arrow(compat_level=pl.CompatLevel.oldest())

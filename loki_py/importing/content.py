@@ -62,7 +62,7 @@ class Content:
     file: BinaryIO | None = None
 
     @classmethod
-    def of(cls, chunks: Iterator[bytes]) -> "Content":
+    def of(cls, chunks: Iterator[bytes]) -> Content:
         head = next(filter(None, chunks), b"")
         return cls(head, chain([head], chunks))
 

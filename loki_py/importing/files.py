@@ -61,7 +61,7 @@ def _failures_as_unreadable() -> Iterator[None]:
     """Let input that a decoder or a library does not expect fail only its own file."""
     try:
         yield
-    except (LokiError, OSError):
+    except LokiError, OSError:
         raise
     except (Exception, pl.exceptions.PanicException) as error:
         raise DecoderFailed(f"decoding failed: {error!r}") from error

@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from loki_py.importing.options import Contradiction
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:  # the client commands import this module, and must start quic
 MESSAGES_MAX = 10
 """Maximum problems, and warnings, shown per source; further ones are only counted."""
 
-LineNumbers: TypeAlias = "Sequence[int] | npt.NDArray[np.int64]"
+type LineNumbers = "Sequence[int] | npt.NDArray[np.int64]"
 
 
 class Skip(StrEnum):
@@ -50,7 +50,7 @@ class LineCounts:
         """The lines that are still being decoded; 0 at the end of a source."""
         return self.read - self.entries - self.joined - self.skipped.total()
 
-    def add(self, other: "LineCounts") -> None:
+    def add(self, other: LineCounts) -> None:
         self.read += other.read
         self.entries += other.entries
         self.joined += other.joined

@@ -117,7 +117,7 @@ class _ChunkBatch:
             self._totals[matchers] = totals
         return totals
 
-    def without_packs(self, keys: Collection[str]) -> "_ChunkBatch | None":
+    def without_packs(self, keys: Collection[str]) -> _ChunkBatch | None:
         """Drop the chunks of these packs; return None if none remain."""
         stays = [ref.key not in keys for ref in self.refs]
         if all(stays) or not any(stays):
@@ -294,7 +294,7 @@ class ChunkSelection:
 def _true_runs(mask: _Mask) -> Iterator[slice]:
     """Yield a slice for each run of consecutive true values."""
     edges = np.diff(mask, prepend=False, append=False).nonzero()[0].tolist()
-    return map(slice, edges[::2], edges[1::2])
+    return map(slice, edges[::2], edges[1::2], strict=True)
 
 
 class ChunkTable:

@@ -178,7 +178,7 @@ class IndexFile:
     writer: str
     replaces: tuple[str, ...]
     labels: pa.StringArray
-    fingerprints: "np.typing.NDArray[np.uint64]"
+    fingerprints: np.typing.NDArray[np.uint64]
     packs: tuple[PackRef, ...]
     chunks: pl.DataFrame
     deletes_applied: frozenset[str] = frozenset()
@@ -242,7 +242,7 @@ def encode_index_file(
     return with_check(sink.getvalue(), magic=CHECK_MAGIC, what=WHAT)
 
 
-def decode_index_file(data: "pa.Buffer | bytes") -> IndexFile:
+def decode_index_file(data: pa.Buffer | bytes) -> IndexFile:
     """Verify the checksum of an index file, and decode it.
 
     Raises:
@@ -268,7 +268,7 @@ def decode_index_file(data: "pa.Buffer | bytes") -> IndexFile:
     )
 
 
-def decode_index_links(data: "pa.Buffer | bytes") -> IndexLinks:
+def decode_index_links(data: pa.Buffer | bytes) -> IndexLinks:
     """Return `decode_index_file(data).links`, without decoding the chunks."""
     values, merge, table = _decoded(data, ["pack"])
     keys, pack = _coded(table["pack"])
@@ -281,8 +281,8 @@ def decode_index_links(data: "pa.Buffer | bytes") -> IndexLinks:
 
 
 def _decoded(
-    data: "pa.Buffer | bytes", columns: Sequence[str] | None = None
-) -> "tuple[dict[bytes, bytes], MergeRecord | None, pa.Table]":
+    data: pa.Buffer | bytes, columns: Sequence[str] | None = None
+) -> tuple[dict[bytes, bytes], MergeRecord | None, pa.Table]:
     """Return the key-value metadata, the merge record, and `columns` (default: all)."""
     buffer = pa.py_buffer(data)
     verify(buffer, magic=CHECK_MAGIC, what=WHAT)
@@ -298,7 +298,7 @@ def _decoded(
         raise Undecodable(str(error)) from error
 
 
-def _table_of(pack: PackEntry) -> "pa.Table":
+def _table_of(pack: PackEntry) -> pa.Table:
     assert dict(pack.chunks.schema) == CHUNK_COLUMNS
     chunks = pack.chunks.to_arrow(compat_level=pl.CompatLevel.oldest())
     rows = len(chunks)
@@ -316,8 +316,8 @@ def _table_of(pack: PackEntry) -> "pa.Table":
 
 
 def _packs_of(
-    table: "pa.Table", values: dict[bytes, bytes]
-) -> "tuple[tuple[PackRef, ...], np.typing.NDArray[np.uint32]]":
+    table: pa.Table, values: dict[bytes, bytes]
+) -> tuple[tuple[PackRef, ...], np.typing.NDArray[np.uint32]]:
     keys, pack = _coded(table["pack"])
     used, first = np.unique(pack, return_index=True)
     rows = table.select(["pack_bytes", "pack_footer_bytes", "pack_sha256"]).take(first)
@@ -340,8 +340,8 @@ def _written_ns_of(key: str) -> int:
 
 
 def _coded(
-    column: "pa.ChunkedArray",
-) -> "tuple[pa.StringArray, np.typing.NDArray[np.uint32]]":
+    column: pa.ChunkedArray,
+) -> tuple[pa.StringArray, np.typing.NDArray[np.uint32]]:
     """Return the distinct strings of a dictionary column and each row's index."""
     if column.num_chunks == 0:
         return pa.array([], pa.string()), np.zeros(0, dtype=np.uint32)

@@ -5,16 +5,16 @@ a new table. Times are ns, inclusive. Pure.
 """
 
 from collections.abc import Iterator, Mapping
-from typing import Any, TypeAlias
+from typing import Any
 
 import pyarrow as pa
 
 from loki_py.index.files import decode_index_file
 
-Row: TypeAlias = Mapping[str, Any]
+type Row = Mapping[str, Any]
 
 
-def index_rows(buffer: "pa.Buffer") -> Iterator[Row]:
+def index_rows(buffer: pa.Buffer) -> Iterator[Row]:
     """Yield a summary of the file, the files it replaces, its packs and its chunks.
 
     Raises: CorruptData if the bytes are not a whole index file.

@@ -1,7 +1,5 @@
 """Split many canonical label strings into one column per label name."""
 
-from typing import TypeAlias
-
 import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
@@ -9,10 +7,10 @@ import pyarrow.compute as pc
 
 from loki_py.model.labels import labels_of_canonical
 
-Positions: TypeAlias = npt.NDArray[np.uint32]
+type Positions = npt.NDArray[np.uint32]
 
 
-def pairs_by_name(texts: "pa.StringArray") -> "list[tuple[str, Positions, pa.Array]]":
+def pairs_by_name(texts: pa.StringArray) -> list[tuple[str, Positions, pa.Array]]:
     """Return (name, positions, values) for each label name in the strings.
 
     `positions` are the indices of the strings that have the label, and `values` are the
@@ -47,8 +45,8 @@ def pairs_by_name(texts: "pa.StringArray") -> "list[tuple[str, Positions, pa.Arr
 
 
 def _pairs_of_plain(
-    texts: "pa.StringArray",
-) -> "tuple[pa.StringArray, Positions, pa.StringArray]":
+    texts: pa.StringArray,
+) -> tuple[pa.StringArray, Positions, pa.StringArray]:
     """Return names, positions and values, for strings without escaped quotes."""
     parts = pc.split_pattern(texts, '"')
     counts = parts.value_lengths().to_numpy() // 2

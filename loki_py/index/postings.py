@@ -8,7 +8,6 @@ Memory is proportional to the label pairs of the indexed streams.
 from array import array
 from collections import defaultdict
 from collections.abc import Sequence
-from typing import TypeAlias
 
 import numpy as np
 import numpy.typing as npt
@@ -27,7 +26,7 @@ _VECTOR_STREAMS_MIN = 64
 """The minimum number of streams that are added as columns; below it, a loop over the
 label pairs is cheaper."""
 
-Refs: TypeAlias = npt.NDArray[np.uint32]
+type Refs = npt.NDArray[np.uint32]
 
 _Mask = npt.NDArray[np.bool_]
 
@@ -174,7 +173,7 @@ class _PostingsColumn:
         self.count += 1
         self._settled = None
 
-    def add_all(self, refs: Refs, values: "pa.StringArray") -> None:
+    def add_all(self, refs: Refs, values: pa.StringArray) -> None:
         if not self._gone.isdisjoint(refs.tolist()):
             self._purge_removed()
         encoded = pc.dictionary_encode(values)

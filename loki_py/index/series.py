@@ -11,7 +11,6 @@ with the old one and keeps the series numbers.
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
-from typing import TypeAlias
 
 import numpy as np
 import numpy.typing as npt
@@ -38,7 +37,7 @@ LABELS_INHERITED_MAX = 2_000
 """The largest `LabelSet` cache that a table keeps when series are added. A larger cache
 is dropped, since old streams may have ended."""
 
-SeriesMask: TypeAlias = npt.NDArray[np.bool_]
+type SeriesMask = npt.NDArray[np.bool_]
 _Codes = npt.NDArray[np.uint32]
 _NO_TEXTS = pa.array([], pa.large_string())
 _NO_CODES = np.zeros(0, np.uint32)
@@ -53,7 +52,7 @@ class _SeriesColumn:
     codes: _Codes
     values: pa.Array
 
-    def with_pairs(self, series: _Codes, values: pa.Array) -> "_SeriesColumn":
+    def with_pairs(self, series: _Codes, values: pa.Array) -> _SeriesColumn:
         """Return the column extended by the values of newly added series."""
         order = np.argsort(series, kind="stable")
         encoded = pc.dictionary_encode(values)
@@ -122,7 +121,7 @@ class SeriesTable:
 
     def with_texts(
         self, texts: pa.Array, fingerprints: Fingerprints
-    ) -> "tuple[SeriesTable, _Codes]":
+    ) -> tuple[SeriesTable, _Codes]:
         """Return a table extended by these label strings, and their series numbers.
 
         Args:
@@ -145,7 +144,7 @@ class SeriesTable:
 
     def with_lists(
         self, lists: Sequence[tuple[pa.Array, Fingerprints]]
-    ) -> "tuple[SeriesTable, list[_Codes]]":
+    ) -> tuple[SeriesTable, list[_Codes]]:
         """Like `with_texts`, for one or more lists that may have strings in common."""
         texts = pa.concat_arrays([each.cast(pa.large_string()) for each, _ in lists])
         distinct = texts.dictionary_encode()
@@ -156,7 +155,7 @@ class SeriesTable:
         ends = np.cumsum([len(each) for each, _ in lists])
         return table, np.split(numbers[codes], ends[:-1])
 
-    def only(self, wanted: SeriesMask) -> "SeriesTable":
+    def only(self, wanted: SeriesMask) -> SeriesTable:
         """Return a table of some of the series, in their order but with new numbers."""
         texts = self.texts.filter(pa.array(wanted))
         return SeriesTable().with_texts(texts, self.fingerprints[wanted])[0]
@@ -259,7 +258,7 @@ class SeriesSubset(StreamList):
             self._coded[name] = self._table.coded(name, self._numbers)
         return self._coded[name]
 
-    def texts_at(self, positions: Positions) -> "pa.LargeStringArray":
+    def texts_at(self, positions: Positions) -> pa.LargeStringArray:
         return self._table.texts.take(self._numbers.take(positions))
 
     def labels_at(self, positions: Positions) -> Sequence[LabelSet]:

@@ -128,7 +128,7 @@ class _Backlog:
 class TailQueue:
     """The new entries of one tenant for one querier; implements `Subscription`."""
 
-    def __init__(self, tails: "Tails", tenant: str) -> None:
+    def __init__(self, tails: Tails, tenant: str) -> None:
         self._tails, self._tenant = tails, tenant
         self._index = SelectorIndex()
         self._arrived = asyncio.Event()

@@ -251,7 +251,7 @@ def _batches_of(store: ObjectStore, file: DataFile) -> Iterator[EntryBatch]:
         yield pack.run(row_read(part, Columns()))
 
 
-def _columns_of(batch: EntryBatch) -> "dict[str, pa.Array]":
+def _columns_of(batch: EntryBatch) -> dict[str, pa.Array]:
     pairs = [labels.pairs for labels in batch.streams]
     labels = map_of_labels(pairs, batch.stream.astype(np.int64))
     service = pc.map_lookup(labels, pa.scalar(SERVICE, pa.large_string()), "first")

@@ -53,7 +53,7 @@ class _Output(io.BytesIO):
         super().__init__()
         self.location = location
 
-    def create(self, **_: object) -> "_Output":
+    def create(self, **_: object) -> _Output:
         return self
 
     def close(self) -> None:

@@ -98,7 +98,7 @@ def _day_of(
         try:
             read = partial(_read, store, has_spans=has_spans)
             packs = list(pool.map(read, file.packs))
-        except (CorruptData, ObjectNotFound):
+        except CorruptData, ObjectNotFound:
             missing.append(file.oldest_ns)
             is_final = False
             continue

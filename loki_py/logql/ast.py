@@ -11,7 +11,7 @@ import operator
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from enum import Enum
-from typing import Any, TypeAlias
+from typing import Any
 
 from loki_py.logql.patterns import parse_key, parse_path
 from loki_py.model.matchers import Matcher
@@ -148,7 +148,7 @@ class NumberFilter:
     """`status>=500`."""
 
     name: str
-    op: "BinaryOp"
+    op: BinaryOp
     value: float
 
 
@@ -157,7 +157,7 @@ class DurationFilter:
     """`latency>250ms`."""
 
     name: str
-    op: "BinaryOp"
+    op: BinaryOp
     value_ns: int
 
 
@@ -166,7 +166,7 @@ class BytesFilter:
     """`size>5KB`."""
 
     name: str
-    op: "BinaryOp"
+    op: BinaryOp
     value_bytes: int
 
 
@@ -192,19 +192,19 @@ class PatternFilter:
 class AndFilter:
     """Two filters that must both pass, joined by `and`, a comma or just a space."""
 
-    left: "LabelFilter"
-    right: "LabelFilter"
+    left: LabelFilter
+    right: LabelFilter
 
 
 @dataclass(frozen=True, slots=True)
 class OrFilter:
     """Two filters joined by `or`; at least one must pass."""
 
-    left: "LabelFilter"
-    right: "LabelFilter"
+    left: LabelFilter
+    right: LabelFilter
 
 
-LabelFilter: TypeAlias = (
+type LabelFilter = (
     StringFilter
     | NumberFilter
     | DurationFilter
@@ -293,7 +293,7 @@ class Keep:
     targets: tuple[LabelTarget, ...]
 
 
-Stage: TypeAlias = (
+type Stage = (
     LineFilter
     | JsonParser
     | LogfmtParser
@@ -436,7 +436,7 @@ class VectorAggregation:
     """
 
     function: VectorFunction
-    operand: "MetricExpr"
+    operand: MetricExpr
     parameter: int | None = None
     grouping: Grouping | None = None
 
@@ -518,8 +518,8 @@ class BinaryOperation:
     """
 
     op: BinaryOp
-    left: "MetricExpr"
-    right: "MetricExpr"
+    left: MetricExpr
+    right: MetricExpr
     returns_bool: bool = False
     matching: VectorMatching | None = None
 
@@ -546,14 +546,14 @@ class LabelReplace:
         pattern: a valid RE2 expression, which is anchored when it is evaluated.
     """
 
-    operand: "MetricExpr"
+    operand: MetricExpr
     target: str
     replacement: str
     source: str
     pattern: str
 
 
-MetricExpr: TypeAlias = (
+type MetricExpr = (
     RangeAggregation
     | VectorAggregation
     | BinaryOperation
@@ -562,7 +562,7 @@ MetricExpr: TypeAlias = (
     | LabelReplace
 )
 
-Expr: TypeAlias = LogQuery | MetricExpr
+type Expr = LogQuery | MetricExpr
 
 
 def rewritten(

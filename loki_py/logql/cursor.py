@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
-from typing import TypeVar
 
 from loki_py.errors import QueryInvalid
 from loki_py.logql.lexer import IDENTIFIER, STRING, Lexer, Token, error_at
@@ -21,8 +20,6 @@ _BEFORE_REGEXPS = frozenset({"=~", "!~", "|~", "regexp", "or", ","})
 """After these tokens a string is, or may be, a regular expression."""
 
 _TOO_DEEP = f"parse error : query nests deeper than {DEPTH_MAX} levels"
-
-T = TypeVar("T")
 
 
 def check_height(tree: object) -> None:
@@ -110,7 +107,7 @@ class Cursor:
         self.expect(")")
         return text
 
-    def listed(self, parse: "Callable[[Cursor], T]") -> tuple[T, ...]:
+    def listed[T](self, parse: Callable[[Cursor], T]) -> tuple[T, ...]:
         """Parse a comma-separated list of one or more items."""
         items = [parse(self)]
         while self.take_if(","):

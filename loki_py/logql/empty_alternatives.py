@@ -12,7 +12,7 @@ class. So `GET|PUT|POST` is `GET|P(UT|OST)`, which is simple, but `500|502` is `
 import re
 from collections.abc import Iterator, Sequence
 from itertools import groupby, pairwise, takewhile
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 GROUP_DEPTH_MAX = 20
 """An expression with deeper groups counts as not simple."""
@@ -27,10 +27,10 @@ _TOKEN = re.compile(
 _SIMPLE_SHAPE = re.compile(r".?|\**[ac][|*]*")
 """Matches the signs (`_sign_of`) of a simple alternative, which has at most three."""
 
-_Item: TypeAlias = "str | tuple[_Alternative, ...]"
+type _Item = "str | tuple[_Alternative, ...]"
 """A character, `_ANY_TEXT`, `_SOME_TEXT`, or the alternatives of a group."""
 
-_Alternative: TypeAlias = tuple[_Item, ...]
+type _Alternative = tuple[_Item, ...]
 
 
 class _Group(NamedTuple):

@@ -5,7 +5,7 @@ LogQL's own, so a field has the name and value that a filter will see.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Literal, TypeAlias
+from typing import Literal
 
 import polars as pl
 
@@ -16,7 +16,7 @@ from loki_py.logql.stages.label_cells import Cells
 from loki_py.logql.stages.registry import compile_stage
 from loki_py.logql.stages.stage import Wants
 
-Source: TypeAlias = Literal["label", "metadata", "parsed"]
+type Source = Literal["label", "metadata", "parsed"]
 
 JSON, LOGFMT = "json", "logfmt"
 

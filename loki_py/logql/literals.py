@@ -227,7 +227,7 @@ def unquote(literal: str) -> str:
     return _ESCAPE.sub(_unescaped, body.encode()).decode(errors="replace")
 
 
-def _unescaped(match: "re.Match[bytes]") -> bytes:
+def _unescaped(match: re.Match[bytes]) -> bytes:
     short, octal, byte, *points = match.groups()
     if short is not None:
         return short.translate(_SHORT)

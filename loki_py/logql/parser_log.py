@@ -5,7 +5,7 @@ from functools import reduce
 
 from loki_py.errors import QueryInvalid
 from loki_py.logql import ast
-from loki_py.logql.cursor import Cursor, T, check_height
+from loki_py.logql.cursor import Cursor, check_height
 from loki_py.logql.lexer import (
     BYTES,
     DURATION,
@@ -49,7 +49,7 @@ def _matcher(cursor: Cursor, name: str = "") -> Matcher:
     return Matcher(name, MATCH_TYPES[op], value)
 
 
-def _parsed(parse: Callable[[str], T], text: str, prefix: str = "") -> T:
+def _parsed[T](parse: Callable[[str], T], text: str, prefix: str = "") -> T:
     """Parse a token's text; raise any error in it as QueryInvalid."""
     try:
         return parse(text)

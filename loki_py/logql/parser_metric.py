@@ -8,7 +8,6 @@ leftmost if there are several.
 import math
 import operator
 from collections.abc import Callable
-from typing import TypeAlias
 
 import numpy as np
 
@@ -44,7 +43,7 @@ _RANGE_FUNCTIONS = {FUNCTIONS[each.value]: each for each in ast.RangeFunction}
 _VECTOR_FUNCTIONS = {FUNCTIONS[each.value]: each for each in ast.VectorFunction}
 _OPERATORS = {op.value: op for op in ast.BinaryOp}
 _ONE_GROUP = ast.Grouping(())
-_Modifier: TypeAlias = tuple[bool, ast.VectorMatching | None]
+type _Modifier = tuple[bool, ast.VectorMatching | None]
 """Whether a comparison returns 0 or 1, and how series match."""
 
 _PLACEHOLDER = ast.Vector(0)
@@ -293,7 +292,7 @@ def _folded(op: ast.BinaryOp, left: float, right: float) -> float:
 def _power(left: float, right: float) -> float:
     try:
         return math.pow(left, right)
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         return float(np.power(left, right))
 
 

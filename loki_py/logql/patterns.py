@@ -9,7 +9,6 @@ from contextlib import suppress
 from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 from itertools import pairwise
-from typing import TypeAlias
 
 from loki_py.logql.literals import TextInvalid
 from loki_py.model.labels import quote
@@ -148,7 +147,7 @@ class Capture:
 PATTERN_CHARS_MAX = 16_384
 """The maximum length of a pattern, checked before it is parsed."""
 
-PatternPart: TypeAlias = str | Capture
+type PatternPart = str | Capture
 """A literal (never empty) or a capture."""
 
 

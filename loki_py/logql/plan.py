@@ -7,7 +7,7 @@ in scan order, and calls `finish`.
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any, Generic, NamedTuple, TypeAlias, TypeVar
+from typing import Any, NamedTuple
 
 from loki_py.base.runtime.lru import Lru
 from loki_py.base.time_units import NS_PER_S
@@ -45,15 +45,12 @@ INSTANT_LOG_QUERY = (
 )
 
 
-E_co = TypeVar("E_co", covariant=True)
-
-
 @dataclass(frozen=True, slots=True)
-class Leaf(Generic[E_co]):
+class Leaf[E]:
     """One scan, and the evaluator of its entries."""
 
     scan: Scan
-    evaluator: E_co
+    evaluator: E
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,7 +116,7 @@ class MetricPlan:
         return replace(result, rows_matched=rows_matched)
 
 
-Plan: TypeAlias = LogPlan | MetricPlan
+type Plan = LogPlan | MetricPlan
 """A query that is ready to be run once. A constant expression has no leaves."""
 
 

@@ -101,7 +101,7 @@ def _is_stored(name: str) -> bool:
     return not name.endswith("__")
 
 
-def _row_filter(stages: Sequence[ast.Stage]) -> "_MetadataFilter | None":
+def _row_filter(stages: Sequence[ast.Stage]) -> _MetadataFilter | None:
     """Return the label filters that come before any stage that changes labels."""
     filters = []
     for stage in stages:
@@ -113,7 +113,7 @@ def _row_filter(stages: Sequence[ast.Stage]) -> "_MetadataFilter | None":
     return _MetadataFilter(filters) if filters else None
 
 
-def _level_filter(stages: Sequence[ast.Stage]) -> "_MetadataFilter | None":
+def _level_filter(stages: Sequence[ast.Stage]) -> _MetadataFilter | None:
     """Return the leading filters on levels, except those that Bloom filters serve."""
     filters = [
         stage

@@ -27,7 +27,7 @@ class QuerySpec:
     categorize: bool = False
     afresh: bool = False
 
-    def from_time(self, first_ns: int) -> "QuerySpec":
+    def from_time(self, first_ns: int) -> QuerySpec:
         """Return a log query without the times that it reads before `first_ns`."""
         if self.forward:
             return replace(

@@ -37,7 +37,7 @@ _LOOKBEHIND = re.compile(r"\(\?<[=!]")
 _NAMED_GROUP = re.compile(r"\\.|\[\^?\]?(?:\\.|[^\]\\])*\]|\(\?P?<([^>]*)>", re.DOTALL)
 
 
-def compile_regexp(pattern: str) -> "re2._Regexp":
+def compile_regexp(pattern: str) -> re2._Regexp:
     """Return the compiled pattern; matching takes time linear in the text.
 
     Raises: TextInvalid.
@@ -50,7 +50,7 @@ def compile_regexp(pattern: str) -> "re2._Regexp":
     return _compiled(pattern, program_bytes_max=_PROGRAM_BYTES_MAX)
 
 
-def _compiled(pattern: str, *, program_bytes_max: int) -> "re2._Regexp":
+def _compiled(pattern: str, *, program_bytes_max: int) -> re2._Regexp:
     options = re2.Options()
     options.log_errors = False
     options.max_mem = program_bytes_max

@@ -7,7 +7,6 @@ pattern with syntax that this module does not know contributes none.
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
-from typing import TypeAlias
 
 from loki_py.logql import ast
 from loki_py.logql.patterns import parse_line_pattern
@@ -15,7 +14,7 @@ from loki_py.logql.patterns import parse_line_pattern
 ALTERNATIVES_MAX = 16
 """The maximum alternatives in a clause; a larger clause is not searched for."""
 
-Clause: TypeAlias = tuple[str, ...]
+type Clause = tuple[str, ...]
 """Alternative strings, of which a line must contain at least one."""
 
 _TOKEN = re.compile(

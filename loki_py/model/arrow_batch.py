@@ -8,7 +8,6 @@ columns. Pure.
 from collections.abc import Sequence
 from functools import lru_cache
 from itertools import chain, groupby
-from typing import TypeAlias
 
 import msgspec
 import numpy as np
@@ -49,15 +48,15 @@ class BatchShape(msgspec.Struct, frozen=True):
     has_rest: bool = False
 
     @property
-    def schema(self) -> "pa.Schema":
+    def schema(self) -> pa.Schema:
         return _schema_of(self.names, line=self.has_line, rest=self.has_rest)
 
-    def with_rows(self, count: int) -> "BatchShape":
+    def with_rows(self, count: int) -> BatchShape:
         return BatchShape(count, self.names, self.has_line, self.has_rest)
 
 
 @lru_cache(maxsize=_SCHEMAS_CACHED_MAX)
-def _schema_of(names: Sequence[str], *, line: bool, rest: bool) -> "pa.Schema":
+def _schema_of(names: Sequence[str], *, line: bool, rest: bool) -> pa.Schema:
     fields = [_STREAM, pa.field("timestamp", pa.int64())]
     if line:
         fields.append(pa.field("line", pa.large_string()))
@@ -79,10 +78,10 @@ class ArrowBatch(msgspec.Struct, frozen=True, eq=False):
     stream: StreamIndex
     timestamp_ns: Timestamps
     shape: BatchShape
-    columns: "pa.RecordBatch"
+    columns: pa.RecordBatch
 
     @classmethod
-    def of(cls, batch: EntryBatch) -> "ArrowBatch":
+    def of(cls, batch: EntryBatch) -> ArrowBatch:
         """Wrap the columns of a batch, without copying them."""
         batch = within_columns_max(batch)
         line = batch.line
@@ -115,7 +114,7 @@ class ArrowBatch(msgspec.Struct, frozen=True, eq=False):
 
     def take(
         self, rows: Rows, streams: Sequence[LabelSet], stream: StreamIndex
-    ) -> "ArrowBatch":
+    ) -> ArrowBatch:
         """Copy some ascending rows; `stream` has their positions in `streams`."""
         count = len(rows)
         if count and rows[-1] - rows[0] == count - 1:  # adjacent, so no index is needed
@@ -132,7 +131,7 @@ class ArrowBatch(msgspec.Struct, frozen=True, eq=False):
         )
 
 
-RowRange: TypeAlias = tuple[ArrowBatch, int, int]
+type RowRange = tuple[ArrowBatch, int, int]
 """A batch with lines, and the start and the end of some of its rows."""
 
 
@@ -167,7 +166,7 @@ def own_rows_of(ranges: Sequence[RowRange], stream: StreamIndex) -> EntryBatch:
     )
 
 
-def _joined(ranges: Sequence[RowRange]) -> "pa.RecordBatch":
+def _joined(ranges: Sequence[RowRange]) -> pa.RecordBatch:
     """Copy the rows into one record batch, with nulls where a batch lacks a column."""
     batch, start, end = ranges[0]
     if len(ranges) == 1 and end - start == batch.shape.rows:

@@ -34,7 +34,7 @@ class BackfillResult(msgspec.Struct):
     errors: list[str] = []
     tenant: str = ""
 
-    def add(self, other: "BackfillResult") -> None:
+    def add(self, other: BackfillResult) -> None:
         self.stored += other.stored
         self.refused += other.refused
         self.hidden = dict(Counter(self.hidden) + Counter(other.hidden))

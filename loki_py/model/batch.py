@@ -4,7 +4,7 @@ import struct
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from operator import methodcaller
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 import numpy.typing as npt
@@ -14,9 +14,9 @@ import pyarrow.compute as pc
 from loki_py.base.encoding import string_views as views
 from loki_py.model.labels import LabelSet
 
-StreamIndex: TypeAlias = npt.NDArray[np.uint32]
-Timestamps: TypeAlias = npt.NDArray[np.int64]
-Rows: TypeAlias = npt.NDArray[np.int64]
+type StreamIndex = npt.NDArray[np.uint32]
+type Timestamps = npt.NDArray[np.int64]
+type Rows = npt.NDArray[np.int64]
 
 SHADOWED_SUFFIX = "_extracted"
 """Added to a metadata name that an entry has twice; see `add_column`."""
@@ -70,10 +70,10 @@ class EntryBatch:
     streams: Sequence[LabelSet]
     stream: StreamIndex
     timestamp_ns: Timestamps
-    line: "pa.LargeStringArray | pa.StringViewArray | None"
-    metadata: Mapping[str, "pa.LargeStringArray"] = field(default_factory=dict)
-    metadata_rest: "pa.MapArray | None" = None
-    fields: "Mapping[str, pa.Array] | None" = None
+    line: pa.LargeStringArray | pa.StringViewArray | None
+    metadata: Mapping[str, pa.LargeStringArray] = field(default_factory=dict)
+    metadata_rest: pa.MapArray | None = None
+    fields: Mapping[str, pa.Array] | None = None
     found: str = ""
 
     def __len__(self) -> int:
@@ -124,25 +124,25 @@ class EntryBatch:
             total += int(_map_bytes(self.metadata_rest).sum())
         return total
 
-    def take(self, rows: Rows) -> "EntryBatch":
+    def take(self, rows: Rows) -> EntryBatch:
         """Return the given rows, in the given order."""
         index = array_of(pa.int64(), rows.astype(np.int64, copy=False))
 
-        def taken(column: "pa.Array") -> "pa.Array":
+        def taken(column: pa.Array) -> pa.Array:
             if isinstance(column, pa.StringViewArray):
                 return views.taken(column, rows)
             return pc.call_function("array_take", [column, index])
 
         return self._with_columns(self.stream[rows], self.timestamp_ns[rows], taken)
 
-    def filter(self, mask: npt.NDArray[np.bool_]) -> "EntryBatch":
+    def filter(self, mask: npt.NDArray[np.bool_]) -> EntryBatch:
         """Return the rows where `mask` is true, in order."""
         rows = mask.nonzero()[0]
         if len(rows) == len(mask):
             return self
         return self.take(rows) if len(rows) else self.slice(0, 0)
 
-    def slice(self, start: int, end: int) -> "EntryBatch":
+    def slice(self, start: int, end: int) -> EntryBatch:
         """Return rows [start, end) without copying."""
         if start == 0 and end == len(self):
             return self
@@ -152,7 +152,7 @@ class EntryBatch:
             methodcaller("slice", start, end - start),
         )
 
-    def copy(self) -> "EntryBatch":
+    def copy(self) -> EntryBatch:
         """Return the rows in buffers that have nothing else."""
         return self._with_columns(
             self.stream.copy(),
@@ -162,18 +162,18 @@ class EntryBatch:
 
     def with_streams(
         self, streams: Sequence[LabelSet], stream: StreamIndex
-    ) -> "EntryBatch":
+    ) -> EntryBatch:
         """Return the entries with another numbering of their streams."""
         columns = self.timestamp_ns, self.line, self.metadata, self.metadata_rest
         return EntryBatch(streams, stream, *columns, self.fields, self.found)
 
-    def with_metadata(self, name: str, values: "pa.LargeStringArray") -> "EntryBatch":
+    def with_metadata(self, name: str, values: pa.LargeStringArray) -> EntryBatch:
         """Return the batch with one more (or replaced) metadata column."""
         rows = self.streams, self.stream, self.timestamp_ns, self.line
         metadata = {**self.metadata, name: values}
         return EntryBatch(*rows, metadata, self.metadata_rest, self.fields, self.found)
 
-    def _with_columns(self, stream, timestamp_ns, change) -> "EntryBatch":  # type: ignore[no-untyped-def] # noqa: ANN001
+    def _with_columns(self, stream, timestamp_ns, change) -> EntryBatch:  # type: ignore[no-untyped-def] # noqa: ANN001
         rest = None if self.metadata_rest is None else change(self.metadata_rest)
         fields = self.fields
         if fields is not None:
@@ -190,7 +190,7 @@ class EntryBatch:
         )
 
 
-def _span_bytes(*columns: "pa.LargeStringArray") -> int:
+def _span_bytes(*columns: pa.LargeStringArray) -> int:
     """Return the total size of the values, including any bytes stored under nulls."""
     total = 0
     for values in filter(len, columns):
@@ -203,7 +203,7 @@ def _span_bytes(*columns: "pa.LargeStringArray") -> int:
 
 
 def _pair_bytes(
-    names: Sequence[str], columns: "Sequence[pa.LargeStringArray]"
+    names: Sequence[str], columns: Sequence[pa.LargeStringArray]
 ) -> npt.NDArray[np.int64]:
     """Return each row's total size of names and values, skipping null values."""
     joined = columns[0] if len(columns) == 1 else pa.concat_arrays(columns)
@@ -216,7 +216,7 @@ def _pair_bytes(
     return total
 
 
-def value_bytes_of(values: "pa.LargeStringArray") -> npt.NDArray[np.int64]:
+def value_bytes_of(values: pa.LargeStringArray) -> npt.NDArray[np.int64]:
     """Return the byte length of each value of a string array, 0 for null."""
     if views.is_viewed(values):
         return views.lengths_of(values)
@@ -227,14 +227,14 @@ def value_bytes_of(values: "pa.LargeStringArray") -> npt.NDArray[np.int64]:
     return lengths
 
 
-def total_bytes_of(values: "pa.LargeStringArray") -> int:
+def total_bytes_of(values: pa.LargeStringArray) -> int:
     """Return the total size of a string array's values, usually in constant time."""
     if values.null_count or views.is_viewed(values):
         return int(value_bytes_of(values).sum())
     return _span_bytes(values)
 
 
-def offsets_of(values: "pa.LargeStringArray") -> npt.NDArray[np.int64]:
+def offsets_of(values: pa.LargeStringArray) -> npt.NDArray[np.int64]:
     """Return the n + 1 offsets into the value buffer, int64, without copying."""
     if len(values) == 0:
         return np.zeros(1, dtype=np.int64)
@@ -242,13 +242,13 @@ def offsets_of(values: "pa.LargeStringArray") -> npt.NDArray[np.int64]:
     return offsets[values.offset : values.offset + len(values) + 1]
 
 
-def bytes_of(values: "pa.LargeStringArray") -> npt.NDArray[np.uint8]:
+def bytes_of(values: pa.LargeStringArray) -> npt.NDArray[np.uint8]:
     """Return the concatenated bytes of a string array's values, without copying."""
     offsets = offsets_of(values)
     return np.frombuffer(values.buffers()[2] or b"", np.uint8)[offsets[0] : offsets[-1]]
 
 
-def buffers_of(values: "pa.LargeStringArray") -> tuple[memoryview, memoryview]:
+def buffers_of(values: pa.LargeStringArray) -> tuple[memoryview, memoryview]:
     """Return `bytes_of` and `offsets_of` for a kernel, without the cost of numpy."""
     _, offsets, data = values.buffers()
     first = _OFFSET.size * values.offset
@@ -257,26 +257,26 @@ def buffers_of(values: "pa.LargeStringArray") -> tuple[memoryview, memoryview]:
     return memoryview(data or b"")[own[0] : own[-1]], own
 
 
-def array_of(kind: "pa.DataType", values: npt.NDArray[Any]) -> "pa.Array":
+def array_of(kind: pa.DataType, values: npt.NDArray[Any]) -> pa.Array:
     """Return `pa.array(values)`, several times faster for short columns."""
     data = pa.py_buffer(np.ascontiguousarray(values))
     return pa.Array.from_buffers(kind, len(values), [None, data])
 
 
-def strings_of(text: npt.NDArray[np.uint8], offsets: Rows) -> "pa.LargeStringArray":
+def strings_of(text: npt.NDArray[np.uint8], offsets: Rows) -> pa.LargeStringArray:
     """Copy the output of a kernel into a column."""
     buffers = [pa.py_buffer(each.copy()) for each in (offsets, text[: offsets[-1]])]
     return pa.Array.from_buffers(pa.large_string(), len(offsets) - 1, [None, *buffers])
 
 
-def indices_of(numbers: npt.NDArray[np.signedinteger]) -> "pa.Array":
+def indices_of(numbers: npt.NDArray[np.signedinteger]) -> pa.Array:
     """Return contiguous numbers as one column, without a copy; -1 becomes null."""
     buffers = map(pa.py_buffer, (np.packbits(numbers >= 0, bitorder="little"), numbers))
     kind = pa.from_numpy_dtype(numbers.dtype)
     return pa.Array.from_buffers(kind, numbers.size, [*buffers])
 
 
-def numbers_of(values: "pa.Array", kind: type[np.generic]) -> npt.NDArray[Any]:
+def numbers_of(values: pa.Array, kind: type[np.generic]) -> npt.NDArray[Any]:
     """Return `values.to_numpy()`, several times faster; nulls are not noticed."""
     start, data = values.offset, values.buffers()[1] or b""
     return np.frombuffer(data, kind, start + len(values))[start:]
@@ -287,14 +287,14 @@ def joined_arrays(parts: Sequence[npt.NDArray[Any]]) -> npt.NDArray[Any]:
     return parts[0] if len(parts) == 1 else np.concatenate(parts)
 
 
-def has_empty(values: "pa.LargeStringArray") -> bool:
+def has_empty(values: pa.LargeStringArray) -> bool:
     """Return whether any non-null value of the column is ""."""
     offsets = offsets_of(values)
     is_empty = offsets[1:] == offsets[:-1]
     return bool(np.count_nonzero(is_empty) > values.null_count)
 
 
-def null_mask_of(values: "pa.Array") -> npt.NDArray[np.bool_]:
+def null_mask_of(values: pa.Array) -> npt.NDArray[np.bool_]:
     """Return bool[n], true where the value is null."""
     if values.null_count in {0, len(values)}:
         return np.full(len(values), values.null_count > 0)
@@ -306,7 +306,7 @@ def null_mask_of(values: "pa.Array") -> npt.NDArray[np.bool_]:
     return mask
 
 
-def _map_bytes(rest: "pa.MapArray") -> npt.NDArray[np.int64]:
+def _map_bytes(rest: pa.MapArray) -> npt.NDArray[np.int64]:
     """Return per row the bytes of all keys and items of a map column."""
     sizes = np.concatenate(
         ([0], np.cumsum(value_bytes_of(rest.keys) + value_bytes_of(rest.items)))
@@ -389,9 +389,9 @@ def _names_with_columns(names: Iterable[str]) -> list[str]:
 
 
 def add_column(
-    columns: dict[str, "pa.LargeStringArray"],
+    columns: dict[str, pa.LargeStringArray],
     name: str,
-    values: "pa.LargeStringArray",
+    values: pa.LargeStringArray,
     *,
     wins: bool,
 ) -> None:
@@ -432,9 +432,7 @@ def with_names_as_columns(batch: EntryBatch, names: Iterable[str]) -> EntryBatch
     return with_names_as_columns(moved, longer) if longer else moved
 
 
-def with_pairs(
-    rest: "pa.MapArray", stays: npt.NDArray[np.bool_]
-) -> "pa.MapArray | None":
+def with_pairs(rest: pa.MapArray, stays: npt.NDArray[np.bool_]) -> pa.MapArray | None:
     """Return the map column with only the pairs marked in `stays`; None if empty."""
     offsets = np.asarray(rest.offsets)
     own = slice(offsets[0], offsets[-1])
@@ -470,7 +468,7 @@ def with_names_in_rest(batch: EntryBatch, *, keep: Sequence[str]) -> EntryBatch:
 
 def _rest_pairs(
     batch: EntryBatch,
-) -> tuple[list[Rows], list["pa.Array"], list["pa.Array"]]:
+) -> tuple[list[Rows], list[pa.Array], list[pa.Array]]:
     rest = batch.metadata_rest
     if rest is None:
         return [], [], []
@@ -484,7 +482,7 @@ def _rest_pairs(
     )
 
 
-def _concat_rest(batches: Sequence[EntryBatch]) -> "pa.MapArray | None":
+def _concat_rest(batches: Sequence[EntryBatch]) -> pa.MapArray | None:
     if all(batch.metadata_rest is None for batch in batches):
         return None
     return pa.concat_arrays(
@@ -497,5 +495,5 @@ def _concat_rest(batches: Sequence[EntryBatch]) -> "pa.MapArray | None":
     )
 
 
-def _nulls(count: int) -> "pa.LargeStringArray":
+def _nulls(count: int) -> pa.LargeStringArray:
     return pa.nulls(count, pa.large_string())

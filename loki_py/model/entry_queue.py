@@ -1,18 +1,15 @@
 """What waits for a slow reader: some entries, and a note of those that did not fit."""
 
 from dataclasses import dataclass, field
-from typing import Generic, TypeVar
 
 from loki_py.model.batch import EntryBatch
 
 DROPPED_ROWS_MAX = 1_000
 """The maximum number of dropped entries that are listed; more are only counted."""
 
-Item = TypeVar("Item")
-
 
 @dataclass(slots=True)
-class EntryQueue(Generic[Item]):
+class EntryQueue[Item]:
     """Items with entries; the reader replaces the queue to take them.
 
     Attributes:

@@ -58,7 +58,7 @@ def columns_named(names: Sequence[str], *, is_metric: bool) -> list[Column]:
     return [*map(column_of, names)]
 
 
-def schema_of(columns: Sequence[Column]) -> "pa.Schema":
+def schema_of(columns: Sequence[Column]) -> pa.Schema:
     return pa.schema(
         (name, _TYPES[name] if label is None else TEXT_TYPE) for name, label in columns
     )

@@ -57,7 +57,7 @@ class GroupBatch(msgspec.Struct, frozen=True, eq=False):
     @classmethod
     def of_tenant(
         cls, tenant: str, batch: EntryBatch, kind: PushKind = PushKind.LIVE
-    ) -> "GroupBatch":
+    ) -> GroupBatch:
         return cls(
             ArrowBatch.of(batch),
             row_edges=(0, len(batch)),
@@ -68,7 +68,7 @@ class GroupBatch(msgspec.Struct, frozen=True, eq=False):
         )
 
     @classmethod
-    def of_pushes(cls, pushes: JoinedBatch, tenants: Sequence[str]) -> "GroupBatch":
+    def of_pushes(cls, pushes: JoinedBatch, tenants: Sequence[str]) -> GroupBatch:
         """Make one part of each tenant's pushes, which must be adjacent."""
         end_of = {tenant: end for end, tenant in enumerate(tenants, 1)}
         ends = [0, *end_of.values()]
@@ -80,7 +80,7 @@ class GroupBatch(msgspec.Struct, frozen=True, eq=False):
             [WHOLE_RING] * len(end_of),
         )
 
-    def with_shard_sizes(self, sizes: Sequence[int]) -> "GroupBatch":
+    def with_shard_sizes(self, sizes: Sequence[int]) -> GroupBatch:
         return GroupBatch(
             self.rows, self.row_edges, self.stream_edges, self.tenants, sizes, self.kind
         )
@@ -98,7 +98,7 @@ class GroupBatch(msgspec.Struct, frozen=True, eq=False):
 
     def oldest_ns(self) -> dict[str, int]:
         """Return the oldest timestamp of each tenant that has rows."""
-        has_rows = [*map(lt, self.row_edges, self.row_edges[1:])]
+        has_rows = [*map(lt, self.row_edges, self.row_edges[1:], strict=False)]
         starts = [*compress(self.row_edges, has_rows)]
         oldest_ns = np.minimum.reduceat(self.rows.timestamp_ns, starts).tolist()
         return dict(zip(compress(self.tenants, has_rows), oldest_ns, strict=True))
@@ -111,7 +111,7 @@ class GroupBatch(msgspec.Struct, frozen=True, eq=False):
         own = own_rows_of([(self.rows, start, end)], stream)
         return own.with_streams(self.rows.streams[first:last], stream)
 
-    def filter(self, is_kept: Mask) -> "tuple[GroupBatch, list[int]]":
+    def filter(self, is_kept: Mask) -> tuple[GroupBatch, list[int]]:
         """Return some rows, with only their parts and label sets.
 
         Also returns the position here of each label set of the result.
@@ -123,7 +123,7 @@ class GroupBatch(msgspec.Struct, frozen=True, eq=False):
         streams = [*map(self.rows.streams.__getitem__, positions)]
         row_edges = rows.searchsorted(self.row_edges).tolist()
         stream_edges = used.searchsorted(self.stream_edges).tolist()
-        has_rows = [*map(lt, row_edges, row_edges[1:])]
+        has_rows = [*map(lt, row_edges, row_edges[1:], strict=False)]
         return GroupBatch(
             self.rows.take(rows, streams, used.searchsorted(stream).astype(np.uint32)),
             [0, *compress(row_edges[1:], has_rows)],
@@ -133,7 +133,7 @@ class GroupBatch(msgspec.Struct, frozen=True, eq=False):
             self.kind,
         ), positions
 
-    def part(self, number: int) -> "GroupBatch":
+    def part(self, number: int) -> GroupBatch:
         """Return a group of one part; see `batch_of`."""
         own = self.of_tenant(self.tenants[number], self.batch_of(number), self.kind)
         return own.with_shard_sizes([self.shard_sizes[number]])

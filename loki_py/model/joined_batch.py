@@ -35,12 +35,12 @@ class JoinedBatch:
     metadata_bytes: Rows | None = None
 
     @classmethod
-    def of(cls, batch: EntryBatch) -> "JoinedBatch":
+    def of(cls, batch: EntryBatch) -> JoinedBatch:
         """Wrap the batch of a single push."""
         return cls(batch, (0, len(batch)), (0, len(batch.streams)))
 
     @classmethod
-    def concat(cls, parts: "Sequence[JoinedBatch]") -> "JoinedBatch":
+    def concat(cls, parts: Sequence[JoinedBatch]) -> JoinedBatch:
         """Concatenate several joined batches into one.
 
         Raises: NotJoinable if they have more than METADATA_COLUMNS_MAX metadata names.

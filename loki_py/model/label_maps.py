@@ -18,11 +18,11 @@ class Pairs(NamedTuple):
     """Names and values, each with the row that it belongs to."""
 
     rows: Rows
-    names: "pa.LargeStringArray"
-    values: "pa.LargeStringArray"
+    names: pa.LargeStringArray
+    values: pa.LargeStringArray
 
 
-def pairs_of_columns(columns: "Mapping[str, pa.LargeStringArray]") -> list[Pairs]:
+def pairs_of_columns(columns: Mapping[str, pa.LargeStringArray]) -> list[Pairs]:
     """Return each column's non-null values as `Pairs`, named after the column."""
     found = []
     for name, values in columns.items():
@@ -38,14 +38,14 @@ def joined_pairs(parts: Iterable[Pairs]) -> Pairs:
     return Pairs(np.concatenate(rows), *map(pa.concat_arrays, (names, values)))
 
 
-def map_of_pairs(parts: Iterable[Pairs], rows_count: int) -> "pa.MapArray":
+def map_of_pairs(parts: Iterable[Pairs], rows_count: int) -> pa.MapArray:
     rows, names, values = joined_pairs(parts)
     order = pa.array(np.argsort(rows, kind="stable"))
     counts = np.bincount(rows, minlength=rows_count)
     return _map_of(counts, names.take(order), values.take(order))
 
 
-def map_of_labels(labels: Sequence[Labels], index: Rows) -> "pa.MapArray":
+def map_of_labels(labels: Sequence[Labels], index: Rows) -> pa.MapArray:
     """Return a map column with one row, `labels[i]`, for each i in `index`."""
     used, place = np.unique(index, return_inverse=True)
     chosen = [labels[i] for i in used.tolist()]
@@ -57,6 +57,6 @@ def map_of_labels(labels: Sequence[Labels], index: Rows) -> "pa.MapArray":
     return _map_of(counts, names, values).take(pa.array(place))
 
 
-def _map_of(counts: Rows, names: "pa.Array", values: "pa.Array") -> "pa.MapArray":
+def _map_of(counts: Rows, names: pa.Array, values: pa.Array) -> pa.MapArray:
     offsets = pa.array(np.append(0, counts.cumsum()), pa.int32())
     return pa.MapArray.from_arrays(offsets, names, values, type=MAP_TYPE)

@@ -3,7 +3,6 @@
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from types import MappingProxyType
-from typing import TypeAlias
 
 from loki_py.model.matchers import (
     AnyOf,
@@ -14,10 +13,10 @@ from loki_py.model.matchers import (
     literal_regex,
 )
 
-Restrictions: TypeAlias = tuple[AnyOf, ...]
+type Restrictions = tuple[AnyOf, ...]
 """A stream is visible if it satisfies all of them."""
 
-LabelPolicy: TypeAlias = Mapping[str, Restrictions]
+type LabelPolicy = Mapping[str, Restrictions]
 """The restrictions of a request by tenant; tenants without any are left out."""
 
 UNRESTRICTED: LabelPolicy = MappingProxyType({})

@@ -69,14 +69,14 @@ class LabelSet:
         self.pairs = pairs
 
     @classmethod
-    def of(cls, labels: Mapping[str, str] | Iterable[tuple[str, str]]) -> "LabelSet":
+    def of(cls, labels: Mapping[str, str] | Iterable[tuple[str, str]]) -> LabelSet:
         """Return the label set of `labels`; empty values mean "no label"."""
         # `dict` comes first because checking for it is faster.
         items = labels.items() if isinstance(labels, (dict, Mapping)) else labels
         return cls(tuple(sorted([pair for pair in items if pair[1]])))
 
     @classmethod
-    def of_text(cls, text: str) -> "LabelSet":
+    def of_text(cls, text: str) -> LabelSet:
         """Return the label set for canonical text that we wrote; not validated."""
         labels = cls.__new__(cls)
         labels.text = text
@@ -109,7 +109,7 @@ class LabelSet:
     def __hash__(self) -> int:
         return hash(self.text)
 
-    def __reduce__(self) -> "tuple[Callable[[str], LabelSet], tuple[str]]":
+    def __reduce__(self) -> tuple[Callable[[str], LabelSet], tuple[str]]:
         return _of_text, (self.text,)
 
 

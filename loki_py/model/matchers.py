@@ -5,7 +5,6 @@ from dataclasses import dataclass
 from enum import Enum
 from functools import cached_property
 from hashlib import blake2b
-from typing import TypeAlias
 
 import re2
 
@@ -34,7 +33,7 @@ class Matcher:
     value: str
 
     @cached_property
-    def _regexp(self) -> "re2._Regexp":
+    def _regexp(self) -> re2._Regexp:
         return re2.compile(f"(?s)^(?:{self.value})$", _QUIET)
 
     def matches(self, value: str) -> bool:
@@ -57,7 +56,7 @@ _QUIET = re2.Options()
 _QUIET.log_errors = False
 
 
-Selector: TypeAlias = tuple[Matcher, ...]
+type Selector = tuple[Matcher, ...]
 
 
 @dataclass(frozen=True)
@@ -82,8 +81,8 @@ class AnyOf:
         return " or ".join(f"{{{', '.join(map(str, s))}}}" for s in self.selectors)
 
 
-Condition: TypeAlias = Matcher | AnyOf
-Conditions: TypeAlias = Sequence[Condition]
+type Condition = Matcher | AnyOf
+type Conditions = Sequence[Condition]
 """A stream is selected if it satisfies all of them."""
 
 

@@ -87,7 +87,7 @@ class QueryGroup(msgspec.Struct):
         """Equal for the groups of one text; the route stands for a missing text."""
         return self.last.tenant, self.last.query or self.last.route, self.last.hash
 
-    def plus(self, other: "QueryGroup") -> "QueryGroup":
+    def plus(self, other: QueryGroup) -> QueryGroup:
         return QueryGroup(
             max(other.last, self.last, key=attrgetter("began_ns")),
             self.count + other.count,

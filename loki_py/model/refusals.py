@@ -42,7 +42,7 @@ class Refusal(msgspec.Struct, frozen=True):
     senders: tuple[RefusedSender, ...]
     detail: str = ""
 
-    def plus(self, later: "Refusal") -> "Refusal":
+    def plus(self, later: Refusal) -> Refusal:
         """Return the sum with a later refusal of the same tenant and reason."""
         senders: dict[tuple[str, str], RefusedSender] = {}
         for each in sorted((*self.senders, *later.senders), key=lambda s: s.last_ns):

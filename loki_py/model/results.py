@@ -7,18 +7,17 @@ tuples. A result's labels may hold empty values: a parser can set a label to "".
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
-from typing import TypeAlias
 
 import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-Labels: TypeAlias = tuple[tuple[str, str], ...]
+type Labels = tuple[tuple[str, str], ...]
 """(name, value) pairs, sorted by name, names unique."""
 
-Floats: TypeAlias = npt.NDArray[np.float64]
-Mask: TypeAlias = npt.NDArray[np.bool_]
-Indices: TypeAlias = npt.NDArray[np.int64]
+type Floats = npt.NDArray[np.float64]
+type Mask = npt.NDArray[np.bool_]
+type Indices = npt.NDArray[np.int64]
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +57,7 @@ class Streams:
     labels: Sequence[Labels]
     offsets: Indices
     timestamp_ns: Indices
-    line: "pa.LargeStringArray"
+    line: pa.LargeStringArray
     categories: Categories | None = None
     ids: Sequence[str] | None = None
     next_id: str | None = None
@@ -93,7 +92,7 @@ class Matrix:
         timestamp_ns: Indices,
         values: Floats,
         present: Mask,
-    ) -> "Matrix":
+    ) -> Matrix:
         """Return the matrix of float64[s, p] values at the points marked `present`."""
         offsets = np.append(0, present.sum(axis=1).cumsum())
         return cls(labels, timestamp_ns, offsets, present.nonzero()[1], values[present])
@@ -141,7 +140,7 @@ class Scalar:
     value: float
 
 
-Data: TypeAlias = Streams | Matrix | Vector | Scalar
+type Data = Streams | Matrix | Vector | Scalar
 
 
 @dataclass(frozen=True, slots=True)

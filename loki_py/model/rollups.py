@@ -30,7 +30,7 @@ class Rollups:
     stream: StreamIndex
     min_ns: Timestamps
     kind: Rows
-    kinds: Mapping[str, "pa.LargeStringArray"]
+    kinds: Mapping[str, pa.LargeStringArray]
     entries: Rows
     line_bytes: Rows
     metadata_bytes: Rows

@@ -26,7 +26,7 @@ class StreamRuns:
     max_ns: Timestamps
 
     @classmethod
-    def of(cls, stream: StreamIndex, timestamp_ns: Timestamps) -> "StreamRuns":
+    def of(cls, stream: StreamIndex, timestamp_ns: Timestamps) -> StreamRuns:
         """Compute exact runs from rows; fastest if each stream's rows are adjacent."""
         if len(stream) == 0:
             return cls(stream, timestamp_ns, timestamp_ns)
@@ -42,7 +42,7 @@ class StreamRuns:
         )
 
     @classmethod
-    def joined(cls, parts: "Sequence[StreamRuns]") -> "StreamRuns":
+    def joined(cls, parts: Sequence[StreamRuns]) -> StreamRuns:
         if len(parts) == 1:
             return parts[0]
         return cls(
@@ -51,16 +51,16 @@ class StreamRuns:
             np.concatenate([part.max_ns for part in parts]),
         )
 
-    def take(self, mask: "np.typing.NDArray[np.bool_] | Rows") -> "StreamRuns":
+    def take(self, mask: np.typing.NDArray[np.bool_] | Rows) -> StreamRuns:
         return StreamRuns(self.stream[mask], self.min_ns[mask], self.max_ns[mask])
 
-    def clipped(self, min_ns: int, max_ns: int) -> "StreamRuns":
+    def clipped(self, min_ns: int, max_ns: int) -> StreamRuns:
         """Return the runs clipped to [min_ns, max_ns], without those outside it."""
         low, high = np.maximum(self.min_ns, min_ns), np.minimum(self.max_ns, max_ns)
         return StreamRuns(self.stream, low, high).take(low <= high)
 
 
-def run_starts(keys: "np.typing.NDArray[np.integer]") -> Rows:
+def run_starts(keys: np.typing.NDArray[np.integer]) -> Rows:
     """Return the start index of each run of consecutive equal keys."""
     is_start = np.empty(len(keys), np.bool_)
     is_start[:1] = True

@@ -3,7 +3,6 @@
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, count
 from operator import attrgetter
-from typing import TypeAlias
 
 import numpy as np
 
@@ -16,11 +15,11 @@ from loki_py.model.value_matching import literals_of
 STREAMS_MAX = 200_000
 """The matches of this many streams are cached; then all are forgotten."""
 
-Followed: TypeAlias = tuple[Condition, ...]
+type Followed = tuple[Condition, ...]
 """A selector with its reader's restrictions."""
 
-Matches: TypeAlias = tuple[int, ...]
-_Pair: TypeAlias = tuple[str, str] | None
+type Matches = tuple[int, ...]
+type _Pair = tuple[str, str] | None
 
 _TEXT = attrgetter("text")
 

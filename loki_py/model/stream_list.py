@@ -8,7 +8,7 @@ from abc import abstractmethod
 from collections.abc import Collection, Iterator, Sequence
 from functools import cached_property
 from itertools import chain
-from typing import Any, NamedTuple, TypeAlias, overload
+from typing import Any, NamedTuple, overload
 
 import numpy as np
 import numpy.typing as npt
@@ -37,8 +37,8 @@ MISSING = -1
 ITERATED_AT_ONCE = 4_096
 """How many `LabelSet` objects are created at a time to iterate over a list."""
 
-Positions: TypeAlias = npt.NDArray[np.integer[Any]]
-Fingerprints: TypeAlias = npt.NDArray[np.uint64]
+type Positions = npt.NDArray[np.integer[Any]]
+type Fingerprints = npt.NDArray[np.uint64]
 
 _NO_VALUES = pa.array([], pa.large_string())
 
@@ -52,19 +52,21 @@ class LabelColumn(NamedTuple):
     """
 
     codes: npt.NDArray[np.int64]
-    values: "pa.LargeStringArray"
+    values: pa.LargeStringArray
 
     @property
-    def used_values(self) -> "pa.LargeStringArray":
+    def used_values(self) -> pa.LargeStringArray:
         is_used = np.zeros(len(self.values) + 1, np.bool_)
         is_used[self.codes] = True
         return self.values.filter(pa.array(is_used[:-1]))
 
-    def trimmed(self) -> "LabelColumn":
+    def trimmed(self) -> LabelColumn:
         """Drop unused values if there are more values than streams."""
         if len(self.values) <= len(self.codes):
             return self
-        used, codes = np.unique(np.append(MISSING, self.codes), return_inverse=True)
+        used, codes = np.unique(
+            np.append(np.int64(MISSING), self.codes), return_inverse=True
+        )
         return LabelColumn(codes[1:] + MISSING, self.values.take(used[1:]))
 
 
@@ -90,7 +92,7 @@ class StreamList(Sequence[LabelSet]):
         """Return one label's value for each stream, dictionary-encoded."""
 
     @abstractmethod
-    def texts_at(self, positions: Positions) -> "pa.LargeStringArray":
+    def texts_at(self, positions: Positions) -> pa.LargeStringArray:
         """Return the canonical texts of some streams."""
 
     def labels_at(self, positions: Positions) -> Sequence[LabelSet]:
@@ -126,17 +128,17 @@ class StreamList(Sequence[LabelSet]):
             return sorted(self.names)
         return sorted(self.coded(name).used_values.to_pylist())
 
-    def take(self, positions: Positions) -> "StreamList":
+    def take(self, positions: Positions) -> StreamList:
         """Return a list of some streams, without copying their labels."""
         return _Taken(self, positions)
 
     @staticmethod
-    def joined(lists: "Sequence[StreamList]") -> "StreamList":
+    def joined(lists: Sequence[StreamList]) -> StreamList:
         """Return the streams of all lists, one list after the other."""
         return lists[0] if len(lists) == 1 else _Joined(lists)
 
     @staticmethod
-    def of(streams: Sequence[LabelSet], *, is_reused: bool = False) -> "StreamList":
+    def of(streams: Sequence[LabelSet], *, is_reused: bool = False) -> StreamList:
         """Return a snapshot of the label sets as a `StreamList`.
 
         Args:
@@ -156,9 +158,7 @@ def labels_at(streams: Sequence[LabelSet], positions: Positions) -> Sequence[Lab
     return tuple([streams[at] for at in positions.tolist()])
 
 
-def texts_at(
-    streams: Sequence[LabelSet], positions: Positions
-) -> "pa.LargeStringArray":
+def texts_at(streams: Sequence[LabelSet], positions: Positions) -> pa.LargeStringArray:
     """Return the canonical texts of some label sets of any list."""
     if isinstance(streams, StreamList):
         return streams.texts_at(positions)
@@ -184,7 +184,7 @@ class _Taken(StreamList):
         codes, values = self._whole.coded(name)
         return LabelColumn(codes[self._positions], values).trimmed()
 
-    def texts_at(self, positions: Positions) -> "pa.LargeStringArray":
+    def texts_at(self, positions: Positions) -> pa.LargeStringArray:
         return self._whole.texts_at(self._positions[positions])
 
 
@@ -211,11 +211,11 @@ class _Joined(StreamList):
         encoded, codes, start = every.dictionary_encode(), [np.zeros(0, np.int64)], 0
         for own, values in columns:
             known = encoded.indices[start : start + len(values)].to_numpy()
-            codes.append(np.append(known, MISSING)[own])
+            codes.append(np.append(known, np.int64(MISSING))[own])
             start += len(values)
         return LabelColumn(np.concatenate(codes), encoded.dictionary)
 
-    def texts_at(self, positions: Positions) -> "pa.LargeStringArray":
+    def texts_at(self, positions: Positions) -> pa.LargeStringArray:
         owner = self._starts.searchsorted(positions, "right") - 1
         texts = [
             self._lists[at].texts_at(positions[owner == at] - self._starts[at])
@@ -257,7 +257,7 @@ class _ListOfObjects(StreamList):
     def fingerprints(self) -> Fingerprints:
         return np.array([each.fingerprint for each in self._streams], np.uint64)
 
-    def texts_at(self, positions: Positions) -> "pa.LargeStringArray":
+    def texts_at(self, positions: Positions) -> pa.LargeStringArray:
         return texts_at(self._streams, positions)
 
     def labels_at(self, positions: Positions) -> Sequence[LabelSet]:
@@ -283,7 +283,7 @@ class _ListOfObjects(StreamList):
 class ListOfTexts(StreamList):
     """A `StreamList` of canonical texts; most queries need no object for each."""
 
-    def __init__(self, texts: "pa.LargeStringArray") -> None:
+    def __init__(self, texts: pa.LargeStringArray) -> None:
         self._texts = texts
         self._coded: dict[str, LabelColumn] = {}
 
@@ -302,7 +302,7 @@ class ListOfTexts(StreamList):
     def fingerprints(self) -> Fingerprints:
         return self._objects.fingerprints
 
-    def texts_at(self, positions: Positions) -> "pa.LargeStringArray":
+    def texts_at(self, positions: Positions) -> pa.LargeStringArray:
         return self._texts.take(positions)
 
     def coded(self, name: str) -> LabelColumn:

@@ -46,4 +46,6 @@ def _add_to(
     sums: dict[str, tuple[int, ...]], tenant: str, amounts: tuple[int, ...]
 ) -> None:
     known = sums.get(tenant)
-    sums[tenant] = amounts if known is None else tuple(map(add, known, amounts))
+    sums[tenant] = (
+        amounts if known is None else tuple(map(add, known, amounts, strict=True))
+    )

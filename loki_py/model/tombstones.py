@@ -10,7 +10,6 @@ Pure: the caller supplies the current time.
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import TypeAlias
 
 import numpy as np
 import numpy.typing as npt
@@ -21,8 +20,8 @@ from loki_py.model.matchers import Matcher
 from loki_py.model.runs import StreamRuns
 from loki_py.model.stream_list import StreamList
 
-Mask: TypeAlias = npt.NDArray[np.bool_]
-RowTest: TypeAlias = Callable[[EntryBatch], Mask]
+type Mask = npt.NDArray[np.bool_]
+type RowTest = Callable[[EntryBatch], Mask]
 """A function that takes a batch with all columns and marks the entries that pass."""
 
 FIRST_NS = int(np.iinfo(np.int64).min)
@@ -125,7 +124,7 @@ class Tombstones:
         longest_ns = self.retention.longest_ns
         return self.now_ns - longest_ns if longest_ns else FIRST_NS
 
-    def within(self, *, start_ns: int, end_ns: int) -> "Tombstones":
+    def within(self, *, start_ns: int, end_ns: int) -> Tombstones:
         """Return the tombstones that can affect entries in [start_ns, end_ns)."""
         expires = start_ns < self.expiry_ns
         return Tombstones(
@@ -141,7 +140,7 @@ class Tombstones:
         expires = self.retention is not FOR_EVER and self.expiry_ns != FIRST_NS
         return expires or bool(self.requests)
 
-    def over(self, streams: Sequence[LabelSet]) -> "StreamTombstones":
+    def over(self, streams: Sequence[LabelSet]) -> StreamTombstones:
         """Return the tombstones that apply to these streams."""
         return StreamTombstones(self, streams)
 

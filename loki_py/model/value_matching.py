@@ -82,7 +82,7 @@ def literals_of(matcher: Matcher) -> Sequence[str] | None:
 
 
 def _regexp_matched(
-    matcher: Matcher, values: "Sequence[str] | pa.Array"
+    matcher: Matcher, values: Sequence[str] | pa.Array
 ) -> npt.NDArray[np.bool_]:
     if len(values) < _VECTOR_VALUES_MIN:
         texts = values.to_pylist() if isinstance(values, pa.Array) else values

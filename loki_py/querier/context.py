@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextvars import Token
 from dataclasses import dataclass, field
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from loki_py.base.runtime.checkpoints import checkpoint, current_reserve
 from loki_py.base.runtime.tracebacks import drop_expected_tracebacks
@@ -13,8 +13,6 @@ from loki_py.config.limits import Limits
 from loki_py.errors import ClientGone
 from loki_py.querier import limits as rules
 from loki_py.querier.memory import Reservation
-
-T = TypeVar("T")
 
 
 @dataclass(slots=True, eq=False)
@@ -36,8 +34,8 @@ class QueryContext:
     _expected_bytes: int = 0
     _read_bytes: dict[int, int] = field(default_factory=dict)
     _has_ended: bool = False  # `_ended.done()` would take a lock at each checkpoint
-    _ended: "Future[Any]" = field(default_factory=Future)
-    _outer: "Token[Callable[[int], None] | None] | None" = None
+    _ended: Future[Any] = field(default_factory=Future)
+    _outer: Token[Callable[[int], None] | None] | None = None
 
     def __enter__(self) -> Self:
         self._outer = current_reserve.set(self._reserve)
@@ -68,14 +66,14 @@ class QueryContext:
             raise ClientGone("the query has ended")
         checkpoint()
 
-    def result_of(self, future: "Future[T]") -> T:
+    def result_of[T](self, future: Future[T]) -> T:
         """Wait for a future, but not beyond the end of the query."""
         if not future.done():
             wait((future, self._ended), return_when=FIRST_COMPLETED)
         self.checkpoint()
         return future.result()
 
-    def wait_for_any(self, futures: "Sequence[Future[Any]]") -> None:
+    def wait_for_any(self, futures: Sequence[Future[Any]]) -> None:
         """Wait until one of the futures is done, or the query has ended."""
         if futures:
             wait((*futures, self._ended), return_when=FIRST_COMPLETED)

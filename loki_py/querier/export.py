@@ -6,7 +6,6 @@ Flight, the HTTP route and SQL without a server all use `Export`.
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import TypeAlias
 
 import pyarrow as pa
 
@@ -30,7 +29,7 @@ from loki_py.querier.sources.federation import with_tenants_apart
 from loki_py.scan.scopes import END_NS
 from loki_py.scan.spec import TIMES_ONLY, Scan
 
-Send: TypeAlias = "Callable[[pa.RecordBatch], None]"
+type Send = "Callable[[pa.RecordBatch], None]"
 
 COLUMNS_MAX = 256
 POINTS_MAX = 11_000
@@ -88,7 +87,7 @@ class Export:
         Raises: RequestRejected, Unavailable.
         """
 
-        def noting(batch: "pa.RecordBatch") -> None:
+        def noting(batch: pa.RecordBatch) -> None:
             self._has_sent = True
             send(batch)
 

@@ -11,14 +11,11 @@ import threading
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from loki_py.base.encoding.sizes import size_text
 from loki_py.base.runtime.scheduler import HELD_PER_FREE, NewQuota, Quota
 from loki_py.base.runtime.tracebacks import drop_tracebacks
 from loki_py.errors import LimitExceeded
-
-T = TypeVar("T")
 
 WAIT_S_MAX = 10.0
 """How long a query waits for memory each time that it runs out."""
@@ -75,8 +72,8 @@ class QueryMemory:
         """The bytes reserved by all queries."""
         return self._quota.taken
 
-    async def run(
-        self, tenant: str, query: "Callable[[Reservation], Awaitable[T]]"
+    async def run[T](
+        self, tenant: str, query: Callable[[Reservation], Awaitable[T]]
     ) -> T:
         """Call `query` and return its result; restart it if it runs out of memory.
 
@@ -87,8 +84,8 @@ class QueryMemory:
             return result
 
     @asynccontextmanager
-    async def holding(
-        self, tenant: str, query: "Callable[[Reservation], Awaitable[T]]"
+    async def holding[T](
+        self, tenant: str, query: Callable[[Reservation], Awaitable[T]]
     ) -> AsyncIterator[T]:
         """Like `run`, but keep the query's memory reserved until the block ends."""
         reservation = Reservation(self, tenant)
@@ -105,7 +102,7 @@ class QueryMemory:
                 self._release(reservation)
             reservation = await self._wait_for(tenant, needed_bytes)
 
-    def resize(self, reservation: "Reservation", size_bytes: int) -> bool:
+    def resize(self, reservation: Reservation, size_bytes: int) -> bool:
         """Resize the reservation if the quota allows it; return whether it did."""
         with self._lock:
             if reservation.is_released:
@@ -119,12 +116,12 @@ class QueryMemory:
             reservation.taken += delta
             return True
 
-    def _release(self, reservation: "Reservation") -> None:
+    def _release(self, reservation: Reservation) -> None:
         with self._lock:
             self._quota.give(reservation.tenant, reservation.taken)
             reservation.taken, reservation.is_released = 0, True
 
-    async def _wait_for(self, tenant: str, needed_bytes: int) -> "Reservation":
+    async def _wait_for(self, tenant: str, needed_bytes: int) -> Reservation:
         bytes_max = self.tenant_bytes_max
         if needed_bytes > bytes_max:
             raise LimitExceeded(

@@ -17,7 +17,7 @@ class Reading(NamedTuple):
     memory_bytes: int = 0
     is_waiting: bool = False
 
-    def plus(self, other: "Reading") -> "Reading":
+    def plus(self, other: Reading) -> Reading:
         return Reading(
             self.waited_ns + other.waited_ns,
             self.read_bytes + other.read_bytes,

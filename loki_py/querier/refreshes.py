@@ -12,7 +12,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
@@ -42,11 +42,9 @@ VALUE_BYTES_MAX = 8 << 20
 ENTRY_BYTES, SERIES_BYTES = 4_096, 200
 """About how much memory a remembered result takes besides its values, and a series."""
 
-Value = TypeVar("Value")
-
 
 @dataclass(frozen=True, slots=True)
-class Earlier(Generic[Value]):
+class Earlier[Value]:
     """The last result of a query.
 
     Attributes:
@@ -66,7 +64,7 @@ class Earlier(Generic[Value]):
     lates_ns: tuple[int, ...]
 
 
-class Refresh(ABC, Generic[Value]):
+class Refresh[Value](ABC):
     """One run of a query whose result is remembered.
 
     Plan `spec`, select the leaves' scans as `scan_of` changes them, and repeat both

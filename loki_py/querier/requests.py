@@ -143,7 +143,7 @@ class QueryCost:
     plans: Sequence[LeafPlan] | None = None
     is_restricted: bool = False
 
-    def of_visible_streams(self) -> "QueryCost":
+    def of_visible_streams(self) -> QueryCost:
         """Return only the figures that hidden streams have no effect on.
 
         Streams share blocks, row groups and Bloom filters. So the amount that a search

@@ -116,7 +116,7 @@ class ResultCache:
         """The size of the results cached in this process."""
         return self._near.size + self.objects.size
 
-    def of_leaf(self, query: QuerySpec, plan: Plan, leaf: int) -> "LeafResults | None":
+    def of_leaf(self, query: QuerySpec, plan: Plan, leaf: int) -> LeafResults | None:
         """Return the cache for one leaf; None if its results are not cached.
 
         Log queries are not cached. Neither are metric queries with a single evaluation

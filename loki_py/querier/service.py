@@ -16,7 +16,7 @@ from contextlib import ExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import chain
-from typing import Any, NamedTuple, TypeAlias, TypeVar
+from typing import Any, NamedTuple
 
 from prometheus_client import CollectorRegistry
 
@@ -64,8 +64,6 @@ from loki_py.scan.scopes import END_NS
 from loki_py.scan.spec import ReadStats, Scan, Skipped
 from loki_py.scan.stream_numbers import distinct_streams
 
-T = TypeVar("T")
-
 INLINE_FINISH_BYTES_MAX = 64 << 10
 """An instant query that has reserved at most this much finishes on the event loop."""
 
@@ -76,9 +74,7 @@ DRILLDOWN = "grafana-lokiexplore-app"
 """The query tag `source` of Logs Drilldown, which prefers some series to an error."""
 
 
-Forward: TypeAlias = Callable[
-    [str, RangeRequest, Sources], Awaitable[QueryResponse | None]
-]
+type Forward = Callable[[str, RangeRequest, Sources], Awaitable[QueryResponse | None]]
 """Runs a query in the process that has its cached results; None if that is this one."""
 
 
@@ -91,7 +87,7 @@ class LeafOutcome(NamedTuple):
     plan: LeafPlan
 
 
-_Evaluated: TypeAlias = tuple[Result, Sequence[LeafOutcome], Plan]
+type _Evaluated = tuple[Result, Sequence[LeafOutcome], Plan]
 
 
 class Querier:
@@ -129,19 +125,19 @@ class Querier:
             CollectorRegistry(), executor.slots, self._memory, self._results
         )
 
-    def restricted_to(self, policy: LabelPolicy) -> "Querier":
+    def restricted_to(self, policy: LabelPolicy) -> Querier:
         """Return a view that sees only some streams; it shares queues and caches."""
         view = copy.copy(self)
         view._sources = replace(self._sources, policy=policy)  # noqa: SLF001
         return view
 
-    def reading(self, ingesters: EntrySource) -> "Querier":
+    def reading(self, ingesters: EntrySource) -> Querier:
         """Return a view that reads the ingesters through another source."""
         view = copy.copy(self)
         view._sources = replace(self._sources, ingesters=[ingesters])  # noqa: SLF001
         return view
 
-    def allowing_partial(self, ingesters: EntrySource | None) -> "Querier":
+    def allowing_partial(self, ingesters: EntrySource | None) -> Querier:
         """Return a view that warns of missing entries; a ring has a source for that."""
         view = self.reading(ingesters) if ingesters else copy.copy(self)
         view._sources = replace(view._sources, allows_partial=True)  # noqa: SLF001
@@ -171,7 +167,7 @@ class Querier:
 
     def _range_query(
         self, tenant: str, request: RangeRequest, expr: ast.Expr
-    ) -> "_Query":
+    ) -> _Query:
         limits = self._overrides.limits_of(tenant)
         rules.check_query(
             limits, request.query, expr, tags=request.tags, is_rule=request.is_rule
@@ -306,7 +302,7 @@ class Querier:
                 f"query ran for more than {timeout_s} s, its limit"
             ) from None
 
-    async def run(
+    async def run[T](
         self,
         tenant: str,
         attempt: Callable[[QueryContext], Awaitable[tuple[T, Sequence[LeafOutcome]]]],
@@ -346,7 +342,7 @@ class Querier:
         warnings = (warning for each in outcomes for warning in each.selected.warnings)
         return value, cost, tuple(dict.fromkeys(warnings))
 
-    async def run_unqueued(
+    async def run_unqueued[T](
         self, tenant: str, attempt: Callable[[QueryContext], Awaitable[T]]
     ) -> T:
         """Like `run`, for an operator: the tenant's queue and limits do not apply."""
@@ -438,7 +434,7 @@ class Querier:
         return LeafOutcome(selected, read, skipped, plan)
 
     async def _response(
-        self, tenant: str, query: "_Query", *, explain: bool
+        self, tenant: str, query: _Query, *, explain: bool
     ) -> QueryResponse:
 
         async def attempt(
@@ -454,7 +450,7 @@ class Querier:
         )
         return QueryResponse(result, cost, warnings)
 
-    async def _evaluate(self, query: "_Query", context: QueryContext) -> _Evaluated:
+    async def _evaluate(self, query: _Query, context: QueryContext) -> _Evaluated:
         """Compute the result; of a repeated query, only what may have changed."""
         refresh = self._refresh_of(query, context)
         result, outcomes, plan = await self._evaluate_part(query, context, refresh)
@@ -467,9 +463,7 @@ class Querier:
             outcomes[0].read.reused_ns = refresh.spec.start_ns - query.spec.start_ns
         return result, outcomes, plan
 
-    async def _evaluate_page(
-        self, query: "_Query", context: QueryContext
-    ) -> _Evaluated:
+    async def _evaluate_page(self, query: _Query, context: QueryContext) -> _Evaluated:
         """Compute a page of a log query, which may begin and end within timestamps.
 
         Only the first timestamp of a scan is sure to be in the order of arrival. The
@@ -493,7 +487,7 @@ class Querier:
         return await self.executor.call(finish), [*outcomes, outcome], plan
 
     async def _evaluate_from_edge(
-        self, query: "_Query", context: QueryContext
+        self, query: _Query, context: QueryContext
     ) -> _Evaluated:
         """Read enough entries for a page, besides those that it skips."""
         if not (query.page and query.page.edge):
@@ -512,9 +506,7 @@ class Querier:
                 return result, outcomes, plan
             more = skipped + SKIPPED_EXPECTED
 
-    def _refresh_of(
-        self, query: "_Query", context: QueryContext
-    ) -> Refresh[Any] | None:
+    def _refresh_of(self, query: _Query, context: QueryContext) -> Refresh[Any] | None:
         if query.is_too_old or context.explain:
             return None
         tenant = context.tenant
@@ -528,7 +520,7 @@ class Querier:
         )
 
     async def _evaluate_part(
-        self, query: "_Query", context: QueryContext, refresh: Refresh[Any] | None
+        self, query: _Query, context: QueryContext, refresh: Refresh[Any] | None
     ) -> tuple[Result | None, Sequence[LeafOutcome], Plan]:
         """Scan the leaves concurrently; the result is that of `Refresh.finish`."""
         while True:  # see `Refresh.accepts`
@@ -545,7 +537,7 @@ class Querier:
         # Finishing on the thread of the only leaf saves a change of threads.
         then = finish if len(leaves) == 1 and not query.shared else None
         scan = partial(self._scan, context, then=then)
-        outcomes = await all_of([*map(scan, leaves, found)])
+        outcomes = await all_of([*map(scan, leaves, found, strict=True)])
         if results:
             return results[0], outcomes, plan
         is_small = (
@@ -561,7 +553,7 @@ class Querier:
         return results[0], outcomes, plan
 
     def _plan(
-        self, query: "_Query", tenant: str, refresh: Refresh[Any] | None
+        self, query: _Query, tenant: str, refresh: Refresh[Any] | None
     ) -> tuple[Plan, list[LeafScan]]:
         """Return the logical plan, and those of its leaves that must be scanned."""
         spec = refresh.spec if refresh else query.spec

@@ -36,14 +36,14 @@ class Placement(msgspec.Struct, frozen=True):
     replication_factor: Annotated[int, msgspec.Meta(ge=1)]
     zone_aware: bool = False
 
-    def weakest(self, other: "Placement") -> "Placement":
+    def weakest(self, other: Placement) -> Placement:
         """Return the guarantees that both placements provide."""
         return Placement(
             min(self.replication_factor, other.replication_factor),
             self.zone_aware and other.zone_aware,
         )
 
-    def covers(self, other: "Placement") -> bool:
+    def covers(self, other: Placement) -> bool:
         """Whether this placement survives every failure that `other` survives."""
         return self.weakest(other) == other
 
@@ -165,7 +165,7 @@ class RingDesc:
             if not self.is_healthy(name, heartbeat_ns_max=heartbeat_ns_max)
         )
 
-    def without_forgotten(self, *, forget_ns: int) -> "RingDesc":
+    def without_forgotten(self, *, forget_ns: int) -> RingDesc:
         """Return the ring without instances silent for longer than `forget_ns`."""
         remaining = {
             name: instance

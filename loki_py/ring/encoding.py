@@ -8,7 +8,7 @@ Every decoder raises UnknownVersion if a newer program wrote the value, and Corr
 if it is not of this format.
 """
 
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -52,8 +52,6 @@ class _WireVersion(msgspec.Struct):
     version: int
 
 
-W = TypeVar("W", bound=WireEntry)
-
 _MEMBER_FIELDS = {*WireEntry.__struct_fields__} - {"version", "holding", "repair"}
 _WIRE_VERSION = msgspec.json.Decoder(_WireVersion)
 
@@ -90,7 +88,7 @@ def member_of(wire: WireEntry) -> InstanceDesc:
     return InstanceDesc(**{name: getattr(wire, name) for name in _MEMBER_FIELDS})
 
 
-def decode_wire(value: bytes, kind: type[W]) -> W:
+def decode_wire[W: WireEntry](value: bytes, kind: type[W]) -> W:
     try:
         version = _WIRE_VERSION.decode(value).version
         if version != VERSION:

@@ -5,7 +5,7 @@ and `corrections` returns the writes that bring the store up to date.
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Generic, NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.errors import CorruptData
@@ -21,10 +21,7 @@ class Timestamped(Protocol):
         """When the value was written, by its writer's clock."""
 
 
-T = TypeVar("T", bound=Timestamped)
-
-
-class Correction(NamedTuple, Generic[T]):
+class Correction[T: Timestamped](NamedTuple):
     """A key that is out of date in the store.
 
     Attributes:
@@ -37,7 +34,7 @@ class Correction(NamedTuple, Generic[T]):
     value: T | None
 
 
-class KeyMirror(Generic[T]):
+class KeyMirror[T: Timestamped]:
     """A local copy, built from the store's listings and watch events.
 
     If `decode` returns None, only the revision of the key is kept.

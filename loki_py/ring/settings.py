@@ -41,7 +41,7 @@ class RingSettings:
     @classmethod
     def of(
         cls, config: RingConfig, *, name: str, replication_factor: int
-    ) -> "RingSettings":
+    ) -> RingSettings:
         return cls(
             name,
             prefix=config.kvstore.prefix,
@@ -56,18 +56,18 @@ class RingSettings:
         return Placement(self.replication_factor, self.zone_aware)
 
     @property
-    def of_holders(self) -> "RingSettings":
+    def of_holders(self) -> RingSettings:
         """The settings of the holder keys, which are stored like a ring."""
         name = f"{self.name}-holders"
         return replace(self, name=name, is_leased=False)
 
     @property
-    def of_headers(self) -> "RingSettings":
+    def of_headers(self) -> RingSettings:
         """The settings of the claims' headers; one read has them and the holders."""
         return replace(self, name=f"{self.of_holders.name}/claims")
 
     @property
-    def of_heartbeats(self) -> "RingSettings":
+    def of_heartbeats(self) -> RingSettings:
         """The settings of the heartbeat keys, which are stored like a ring."""
         return replace(self, name="heartbeat")
 

@@ -9,7 +9,6 @@ ready.
 import asyncio
 import contextlib
 from collections.abc import Callable, Mapping
-from typing import Generic, TypeVar
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
@@ -28,8 +27,6 @@ from loki_py.ring.lookup import ReplicaTable, TableCache
 from loki_py.ring.mirror import RingMirror
 from loki_py.ring.settings import RingSettings
 
-T = TypeVar("T", bound=Timestamped)
-
 SETTLE_NS = 5 * NS_PER_S
 """How long a process that started during a store outage waits before it trusts the
 recovered store. By then, running processes have written back any lost keys."""
@@ -41,7 +38,7 @@ such correction. A later correction would bring back keys that were deleted sinc
 _log = logger_of("ring")
 
 
-class KeyWatcher(TaskService, Generic[T]):
+class KeyWatcher[T: Timestamped](TaskService):
     """The keys below one prefix, as this process sees them. Used on one event loop.
 
     Attributes:
@@ -167,7 +164,7 @@ class KeyWatcher(TaskService, Generic[T]):
                 self._trouble, failures = "", 0
                 self._tried.set()
                 await self._follow(revision)
-            except (TimeoutError, RevisionCompacted):
+            except TimeoutError, RevisionCompacted:
                 continue
             except LokiError as error:
                 self._note_away(str(error))

@@ -14,7 +14,6 @@ from collections.abc import Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from math import isfinite
-from typing import TypeVar
 
 import msgspec
 
@@ -34,8 +33,6 @@ from loki_py.storage.documents import (
     versions_of,
 )
 from loki_py.storage.removal import Reason, remove_object
-
-T = TypeVar("T")
 
 VERSION = 1
 
@@ -89,7 +86,7 @@ def decode_alerts(data: bytes) -> GroupAlerts:
     return decode_versioned(data, GroupAlerts, version=VERSION, what="alerts")
 
 
-def matched(
+def matched[T](
     wanted: Iterable[Hashable], known: Iterable[tuple[Hashable, T]]
 ) -> Sequence[T | None]:
     """Look up each wanted rule in `known`; duplicate rules are paired in order."""

@@ -8,7 +8,6 @@ alerts, and so outlast restarts, outages of the webhook, and the rule itself.
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TypeAlias
 
 from loki_py.config.ruler_schema import WebhookConfig
 from loki_py.model.results import Labels
@@ -18,7 +17,7 @@ from loki_py.ruler.groups import Rule, RuleGroup
 WEBHOOK_LABEL = "webhook"
 """The label of a rule that chooses among its tenant's webhooks."""
 
-DeliveryKey: TypeAlias = tuple[str, Labels]
+type DeliveryKey = tuple[str, Labels]
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,7 +18,7 @@ import urllib3
 from urllib3.util import Url, parse_url
 
 from loki_py.client.connection import RequestFailed, Server
-from loki_py.client.pools import cause_of, close_pools, new_manager
+from loki_py.client.pools import cause_of, close_pools, new_manager, tls_context
 from loki_py.config.ruler_schema import ProxyConfig
 
 USER_AGENT = "loki-py-ruler"
@@ -69,7 +69,7 @@ class Endpoint:
 
     def __init__(self, target: Target) -> None:
         self._target = target
-        self._managers: dict[str, urllib3.PoolManager] = {}  # by proxy
+        self._managers: dict[tuple[str, bool], urllib3.PoolManager] = {}  # by proxy
 
     def post(self, body: bytes, headers: Mapping[str, str]) -> bytes:
         """Return the body of a successful response. Raises: RequestFailed."""
@@ -143,10 +143,11 @@ class Endpoint:
             response.release_conn()
 
     def _manager_of(self, url: Url) -> urllib3.PoolManager:
-        proxy = _proxy_of(self._target.proxy, url)
-        if proxy not in self._managers:
-            self._managers[proxy] = _new_manager(self._target, proxy)
-        return self._managers[proxy]
+        route = _proxy_of(self._target.proxy, url), url.scheme == "https"
+        if route not in self._managers:
+            proxy, has_tls = route
+            self._managers[route] = _new_manager(self._target, proxy, has_tls=has_tls)
+        return self._managers[route]
 
 
 def retry_after_s(value: str, *, now_s: float) -> float | None:
@@ -155,12 +156,12 @@ def retry_after_s(value: str, *, now_s: float) -> float | None:
         seconds = float(value) if value.strip().isdecimal() else None
         if seconds is None:
             seconds = parsedate_to_datetime(value).timestamp() - now_s
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
     return min(max(seconds, 0.0), RETRY_AFTER_S_MAX)
 
 
-def _new_manager(target: Target, proxy: str) -> urllib3.PoolManager:
+def _new_manager(target: Target, proxy: str, *, has_tls: bool) -> urllib3.PoolManager:
     server = target.server
     certificate, key = server.certificate or (None, None)
     tls: dict[str, Any] = {
@@ -170,6 +171,8 @@ def _new_manager(target: Target, proxy: str) -> urllib3.PoolManager:
         "cert_reqs": "CERT_REQUIRED" if server.verify_tls else "CERT_NONE",
         "server_hostname": server.tls_name,
     }
+    if has_tls:
+        tls["ssl_context"] = tls_context(server.ca_file, verify=server.verify_tls)
     if not server.verify_tls:  # the operator turned verification off
         urllib3.disable_warnings(urllib3.exceptions.InsecureRequestWarning)
     headers = {

@@ -8,7 +8,7 @@ active.
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Self, TypeAlias
+from typing import Self
 
 from loki_py.base.time_units import NS_PER_S
 from loki_py.model.results import Data, Labels, Scalar, Vector
@@ -31,7 +31,7 @@ NOT_A_VECTOR = "rule result is not a vector or scalar"
 EXPANDED_CHARS_MAX = 16 * 1024 * 1024
 """Maximum total length of the expanded templates of all alerts of a rule."""
 
-Sample: TypeAlias = tuple[Labels, float]
+type Sample = tuple[Labels, float]
 """The labels of a series, and its value at the time of an evaluation."""
 
 

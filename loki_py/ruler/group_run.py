@@ -9,7 +9,6 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import TypeAlias
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.tasks import in_own_thread, report_failure
@@ -50,7 +49,7 @@ it."""
 TEMPLATES_NS_MAX = MINUTE_NS
 """The time after which a rule's templates may start no more queries."""
 
-RunQuery: TypeAlias = Callable[[str, str, int], Awaitable[Data]]
+type RunQuery = Callable[[str, str, int], Awaitable[Data]]
 """Runs an instant query, given tenant, query and timestamp. Raises: LokiError."""
 
 
@@ -148,10 +147,10 @@ class GroupRun:
                 )
                 state.good_ns = stored.at_ns
 
-    def take_over(self, before: "GroupRun") -> None:
+    def take_over(self, before: GroupRun) -> None:
         """Continue with the state of an earlier version of the group."""
         self.evaluated_ns, self.duration_ns = before.evaluated_ns, before.duration_ns
-        self._former_series = before.series() | before._former_series  # noqa: SLF001
+        self._former_series = before.series() | before._former_series
         found = matched(
             ((key, state.rule.alert) for key, state in self.by_id()),
             (((key, state.rule.alert), state) for key, state in before.by_id()),

@@ -75,7 +75,7 @@ class GroupTask:
         store: AlertStore,
         slots: FairSemaphore,
         metrics: GroupMetrics,
-        before: "GroupTask | None",
+        before: GroupTask | None,
         *,
         has_peers: bool,
     ) -> None:

@@ -3,9 +3,8 @@
 import base64
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TypeAlias
 
-RuleId: TypeAlias = tuple[str, tuple[tuple[str, str], ...]]
+type RuleId = tuple[str, tuple[tuple[str, str], ...]]
 """Identifies a rule across edits of its group: its name and its unexpanded labels."""
 
 

@@ -77,7 +77,7 @@ def _apply_to_names(step: RelabelConfig, labels: dict[str, str]) -> None:
 
 
 @lru_cache(maxsize=_REGEXPS_MAX)
-def _compiled(pattern: str) -> "re2._Regexp":
+def _compiled(pattern: str) -> re2._Regexp:
     try:
         return compile_regexp(f"(?s:{pattern})")
     except TextInvalid as error:

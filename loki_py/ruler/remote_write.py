@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import TypeAlias
 from urllib.parse import quote, unquote
 
 from loki_py.base.runtime.clock import Clock
@@ -50,10 +49,10 @@ _HEADERS = {
 }
 _log = logger_of("ruler")
 
-Samples: TypeAlias = Sequence[tuple[Labels, float | None]]
+type Samples = Sequence[tuple[Labels, float | None]]
 """The labels and value of each series; None marks a series as stale."""
 
-Receivers: TypeAlias = Callable[[str], Mapping[str, RemoteWriteClientConfig]]
+type Receivers = Callable[[str], Mapping[str, RemoteWriteClientConfig]]
 """Returns the receivers of a tenant by name."""
 
 
@@ -90,7 +89,7 @@ class RemoteWriter:
     receivers_of: Receivers
     clock: Clock
     metrics: WriterMetrics
-    _queues: "dict[tuple[str, str], _Queue]" = field(default_factory=dict)
+    _queues: dict[tuple[str, str], _Queue] = field(default_factory=dict)
 
     async def start(self) -> None:
         """Send the samples that an earlier process left on disk."""
@@ -149,7 +148,7 @@ class RemoteWriter:
 
     async def _queue(
         self, tenant: str, name: str, config: RemoteWriteClientConfig
-    ) -> "_Queue":
+    ) -> _Queue:
         queue = self._queues.get((tenant, name))
         if queue is None:
             queue = self._queues[tenant, name] = _Queue(tenant, name, config, self)
@@ -206,7 +205,7 @@ class _Queue:
         try:
             async with asyncio.timeout(SHUTDOWN_SEND_S):
                 await self._send_all()
-        except (TimeoutError, OSError):
+        except TimeoutError, OSError:
             _log.info("samples are sent after the next start", count=self._files.count)
         await end_task(self._task)
         self._receiver.close()

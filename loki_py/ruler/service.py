@@ -23,7 +23,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain, compress, islice
-from typing import Any, TypeAlias
+from typing import Any
 
 from loki_py.base.runtime.lanes import Lanes
 from loki_py.base.runtime.logs import logger_of
@@ -69,7 +69,7 @@ for this long. Until then, a ruler with other rule files may still evaluate it."
 
 _log = logger_of("ruler")
 
-Place: TypeAlias = tuple[str, str, str]
+type Place = tuple[str, str, str]
 """Tenant, namespace and name of a group."""
 
 

@@ -140,7 +140,7 @@ def _visible(folder: Path) -> Sequence[Path]:
     """Return the entries of a folder, except hidden ones."""
     try:
         found = sorted(folder.iterdir())
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return ()
     return [path for path in found if not path.name.startswith(".")]
 

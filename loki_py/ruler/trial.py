@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Protocol, TypeAlias
+from typing import Protocol
 
 import numpy as np
 
@@ -63,7 +63,7 @@ class RuleQuerier(Protocol):
         """Return the cost of one evaluation."""
 
 
-Found: TypeAlias = Mapping[int, Sequence[Sample] | str]
+type Found = Mapping[int, Sequence[Sample] | str]
 """The result or error message of a rule's query, by evaluation time."""
 
 

@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
-from typing import TypeAlias
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
@@ -25,7 +24,7 @@ from loki_py.ruler.webhook_messages import (
 SAMPLES_S_MAX = 5.0
 """How long the sample lines may delay a message."""
 
-FindLines: TypeAlias = Callable[[str, Search, int], Awaitable[list[str]]]
+type FindLines = Callable[[str, Search, int], Awaitable[list[str]]]
 """Returns the newest lines, given tenant, search and limit. Raises: LokiError."""
 
 _HEADERS = {"Content-Type": "application/json"}

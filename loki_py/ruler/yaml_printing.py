@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterable, Mapping
 from functools import cmp_to_key
 from string import digits
-from typing import Any, TypeAlias
+from typing import Any
 
 import yaml
 from yaml.emitter import ScalarAnalysis
@@ -16,7 +16,7 @@ from yaml.emitter import ScalarAnalysis
 from loki_py.logql.literals import print_prometheus_duration
 from loki_py.ruler.groups import NamedGroup, Rule, RuleGroup
 
-Values: TypeAlias = Mapping[str, Any]
+type Values = Mapping[str, Any]
 """What is printed: strings, integers, mappings and lists of mappings."""
 
 _INDENT = 4

@@ -7,7 +7,7 @@ named 12. The `read_` functions raise RulesUnreadable. Pure.
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 import yaml
 from yaml import MappingNode, Node, ScalarNode, SequenceNode
@@ -16,8 +16,6 @@ from yaml.composer import Composer
 from loki_py.errors import ValidationFailed
 from loki_py.logql.literals import TextInvalid, parse_prometheus_duration
 from loki_py.ruler.groups import NamedGroup, Rule, RuleGroup
-
-T = TypeVar("T")
 
 DEPTH_MAX = 50
 
@@ -142,7 +140,7 @@ def read_groups(text: str) -> tuple[RuleGroup, ...]:
     return _read(read, text)
 
 
-def _read(read: Callable[[Node], T], text: str) -> T:
+def _read[T](read: Callable[[Node], T], text: str) -> T:
     try:
         return read(_Composer(text).first_document())
     except RecursionError:
@@ -155,7 +153,7 @@ def _read(read: Callable[[Node], T], text: str) -> T:
         raise RulesUnreadable(" ".join(str(error).split())) from None
 
 
-_Keys: TypeAlias = Mapping[str, tuple[str, Callable[[Node], Any]]]
+type _Keys = Mapping[str, tuple[str, Callable[[Node], Any]]]
 """The keys of a mapping, each with its field name and the function that reads it."""
 
 

@@ -46,10 +46,10 @@ class Digests:
     def __len__(self) -> int:
         return len(self.keys)
 
-    def take(self, rows: "npt.NDArray[np.bool_ | np.intp]") -> "Digests":
+    def take(self, rows: npt.NDArray[np.bool_ | np.intp]) -> Digests:
         return Digests(self.keys[rows], self.timestamp_ns[rows])
 
-    def contained_in(self, others: "Digests") -> npt.NDArray[np.bool_]:
+    def contained_in(self, others: Digests) -> npt.NDArray[np.bool_]:
         """Return a mask of the entries that are also in `others`.
 
         `others` must be sorted by key.
@@ -97,7 +97,7 @@ def _with_content(batch: EntryBatch, keys: Keys) -> Keys:
     return keys if pairs is None else np.where(pairs, keys * _SPREAD ^ pairs, keys)
 
 
-def _pairs_of(batch: EntryBatch) -> "Keys | None":
+def _pairs_of(batch: EntryBatch) -> Keys | None:
     """Return a 64-bit hash of each entry's metadata; 0 for an entry without any.
 
     Returns None if the batch has no metadata. The hash is a sum over the name-value
@@ -130,7 +130,7 @@ def _name_keys(names: tuple[str, ...]) -> Keys:
 
 
 def _add_pairs(
-    total: Keys, name_keys: Keys, columns: "Sequence[pa.LargeStringArray]"
+    total: Keys, name_keys: Keys, columns: Sequence[pa.LargeStringArray]
 ) -> None:
     """Add the hashes of some metadata columns to those of their rows."""
     cells = pa.concat_arrays(columns) if columns[1:] else columns[0]

@@ -6,7 +6,7 @@ results as opaque.
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from loki_py.model.batch import EntryBatch, Rows
 from loki_py.model.labels import LabelSet
@@ -14,20 +14,17 @@ from loki_py.model.rollups import RollupQuery, Rollups
 from loki_py.model.runs import TimeRuns
 from loki_py.scan.fragments import Fragment
 
-Partial = TypeVar("Partial")
-Partial_co = TypeVar("Partial_co", covariant=True)
 
-
-class RollupEvaluator(RollupQuery, Protocol[Partial_co]):
+class RollupEvaluator[Partial](RollupQuery, Protocol):
     """An evaluator that needs only sums over entries."""
 
-    def map_rollups(self, streams: Sequence[LabelSet], rollups: Rollups) -> Partial_co:
+    def map_rollups(self, streams: Sequence[LabelSet], rollups: Rollups) -> Partial:
         """Return the same result as `map`, but computed from the entries' rollups."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
-class Shortcuts(Generic[Partial]):
+class Shortcuts[Partial]:
     """Cheaper ways to compute the result of `map`; each is None if not supported.
 
     Attributes:
@@ -47,7 +44,7 @@ class Shortcuts(Generic[Partial]):
     of_parts: Callable[[EntryBatch, Rows], Sequence[Partial]] | None = None
 
 
-class Evaluator(Protocol[Partial]):
+class Evaluator[Partial](Protocol):
     """Turns batches into partial results, and accumulates them."""
 
     @property

@@ -111,7 +111,7 @@ class Fragment(ABC):
         del columns, stats
         return None
 
-    def restrict(self, scope: Scope) -> "Fragment | None":
+    def restrict(self, scope: Scope) -> Fragment | None:
         """Return the rows in the scope; None if there are none."""
         return ScopedFragment.of(self, scope)
 

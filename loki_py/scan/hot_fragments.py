@@ -25,7 +25,7 @@ class FlushScan:
     span: tuple[int, int]
     run_streams: list[StreamIndex]
 
-    def is_whole(self, fragments: "Sequence[HotFragment]") -> bool:
+    def is_whole(self, fragments: Sequence[HotFragment]) -> bool:
         """Return whether some fragments have all selected runs of their streams.
 
         In a cluster, a plan may get only some streams, or only some of the fragments.

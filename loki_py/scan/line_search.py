@@ -5,7 +5,7 @@ only lines with a hit become rows. `logql/stages/search.py` implements both prot
 """
 
 from collections.abc import Collection, Sequence
-from typing import NamedTuple, Protocol, TypeAlias
+from typing import NamedTuple, Protocol
 
 import pyarrow as pa
 
@@ -18,11 +18,11 @@ SEARCHED_ROWS_MIN = 2_048
 fast."""
 
 
-Span: TypeAlias = tuple[int, Rows]
+type Span = tuple[int, Rows]
 """Adjacent lines in a buffer: the base position, and their n + 1 offsets from it."""
 
 
-Terms: TypeAlias = tuple[bytes, int, int, bool]
+type Terms = tuple[bytes, int, int, bool]
 """What the search kernel looks for: the strings (each after a size byte), their total
 size, the bit that ignores case, and whether lines with escapes are hits too. See
 `struct terms` in `base/kernels/search.c`."""
@@ -59,7 +59,7 @@ class Needle(Protocol):
         """Record a search's outcome; a needle that hits too often is not used again."""
         ...
 
-    def hits_in(self, buffer: "pa.Buffer", spans: Sequence[Span]) -> Hits | None:
+    def hits_in(self, buffer: pa.Buffer, spans: Sequence[Span]) -> Hits | None:
         """Return the lines that may pass the filters; None if most lines may pass."""
         ...
 

@@ -31,7 +31,7 @@ class _Intervals(NamedTuple):
     min_ns: Timestamps
     max_ns: Timestamps
 
-    def covered(self, depth: int) -> "_Intervals":
+    def covered(self, depth: int) -> _Intervals:
         """Return the time ranges covered by at least `depth` intervals of one key.
 
         The result is sorted and disjoint.
@@ -100,7 +100,7 @@ class Overlaps:
         self._positions = self._position_of(intervals.key, intervals.max_ns)
 
     @classmethod
-    def of(cls, fragments: Sequence[Fragment]) -> "Overlaps | None":
+    def of(cls, fragments: Sequence[Fragment]) -> Overlaps | None:
         """Return where the fragments overlap; None if nowhere."""
         times, in_time = _shared_times(fragments, [each.family for each in fragments])
         if not in_time.any():
@@ -116,7 +116,7 @@ class Overlaps:
     @classmethod
     def of_runs(
         cls, sources: Sequence[tuple[str, Sequence[LabelSet], StreamRuns]]
-    ) -> "Overlaps | None":
+    ) -> Overlaps | None:
         """Return where runs overlap; each source is a family, its streams and runs."""
         numbers = StreamNumbers((streams, runs.stream) for _, streams, runs in sources)
         keys = [numbers.of(streams, runs.stream) for _, streams, runs in sources]

@@ -78,7 +78,7 @@ class Prefilter:
     level_filter: RowFilter | None = field(default=None, compare=False)
 
     @classmethod
-    def of_literals(cls, *literals: str) -> "Prefilter":
+    def of_literals(cls, *literals: str) -> Prefilter:
         return cls(tuple(LineNeedle((each,), is_exact=True) for each in literals))
 
     @property

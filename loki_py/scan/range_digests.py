@@ -57,7 +57,7 @@ class RangeDigests:
     def __len__(self) -> int:
         return len(self.slice)
 
-    def take(self, chosen: "npt.NDArray[np.bool_ | np.intp]") -> "RangeDigests":
+    def take(self, chosen: npt.NDArray[np.bool_ | np.intp]) -> RangeDigests:
         return RangeDigests(
             self.shift,
             self.stream[chosen],
@@ -66,10 +66,10 @@ class RangeDigests:
             self.total[chosen],
         )
 
-    def last(self, count: int) -> "RangeDigests":
+    def last(self, count: int) -> RangeDigests:
         return self.take(np.arange(max(len(self) - count, 0), len(self)))
 
-    def coarser(self, shift: int) -> "RangeDigests":
+    def coarser(self, shift: int) -> RangeDigests:
         """Return digests of the same entries with longer slices."""
         assert shift >= self.shift
         if shift == self.shift:

@@ -45,7 +45,7 @@ class Scope:
         """The start of the first span and the end of the last."""
         return self.spans[0][0], self.spans[-1][1]
 
-    def within(self, other: "Scope") -> "Scope | None":
+    def within(self, other: Scope) -> Scope | None:
         """Return the rows that are in both scopes; None if their times are disjoint."""
         both = ((max(a, c), min(b, d)) for a, b in self.spans for c, d in other.spans)
         spans = tuple((start, end) for start, end in both if start < end)

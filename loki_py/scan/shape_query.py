@@ -24,7 +24,7 @@ class Decided(NamedTuple):
     """
 
     rows: Rows
-    fields: Mapping[str, "pa.Array"]
+    fields: Mapping[str, pa.Array]
     unknown: Rows
 
 

@@ -36,7 +36,7 @@ class Columns:
     limit: int = field(default=0, compare=False)
     newest_first: bool = field(default=True, compare=False)
 
-    def whole(self) -> "Columns":
+    def whole(self) -> Columns:
         """Return a copy that loads line and all metadata, which identify an entry."""
         return replace(self, line=True, metadata=ALL_METADATA)
 
@@ -137,7 +137,7 @@ class ReadStats:
     reused_ns: int = 0
     shards: int = 0
 
-    def add(self, other: "ReadStats") -> None:
+    def add(self, other: ReadStats) -> None:
         for name, more in zip(_COUNTS, _counts_of(other), strict=True):
             if more:  # most are 0
                 setattr(self, name, getattr(self, name) + more)
@@ -166,7 +166,7 @@ class Skipped:
     other_replicas: int = 0
 
     @classmethod
-    def total_of(cls, each: "Iterable[Skipped]") -> "Skipped":
+    def total_of(cls, each: Iterable[Skipped]) -> Skipped:
         counts = [
             (s.outside_time, s.other_streams, s.held_locally, s.other_replicas)
             for s in each

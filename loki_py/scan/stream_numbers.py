@@ -50,7 +50,8 @@ class StreamNumbers:
 
         The list must be one of `wanted`. Positions that were not get UNNUMBERED.
         """
-        return self._tables[id(streams)].take(stream)
+        numbers: _Ints = self._tables[id(streams)].take(stream)
+        return numbers
 
     def streams(self) -> StreamList:
         """Return the label sets by number."""

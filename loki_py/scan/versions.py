@@ -6,7 +6,7 @@ packs that have come or gone.
 """
 
 from dataclasses import dataclass
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import msgspec
 import numpy as np
@@ -18,7 +18,7 @@ from loki_py.scan.scopes import END_NS, FIRST_NS
 UNKNOWN_NS = FIRST_NS
 """The time from which entries have changed, according to a source that cannot tell."""
 
-PackSpans: TypeAlias = npt.NDArray[np.int64]
+type PackSpans = npt.NDArray[np.int64]
 """A column for each pack: a hash that identifies it, its first and last timestamp."""
 
 _ID, _FIRST, _LAST = range(3)
@@ -86,7 +86,7 @@ class Version:
     packs: PackSpans
     requests: tuple[Tombstone, ...]
 
-    def changed_from_ns(self, earlier: "Version") -> int:
+    def changed_from_ns(self, earlier: Version) -> int:
         """Return the timestamp before which the entries are those of `earlier`."""
         start_ns = self.since.start_ns
         is_repeatable = all(each.is_repeatable for each in self.requests)

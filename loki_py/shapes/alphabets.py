@@ -7,12 +7,11 @@ the first byte, and those of the last. The classes are part of the format of pac
 import string
 from functools import reduce
 from operator import or_
-from typing import TypeAlias
 
 import numpy as np
 import numpy.typing as npt
 
-Alphabets: TypeAlias = npt.NDArray[np.uint64]
+type Alphabets = npt.NDArray[np.uint64]
 """uint64[n, 3]."""
 
 MARK = 0xF4

@@ -1,6 +1,6 @@
 """A decoded block of shapes: the dictionary, and each row's code and second."""
 
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -14,7 +14,7 @@ from loki_py.shapes.alphabets import MARK
 from loki_py.shapes.encoding import StoredBlock, check
 from loki_py.shapes.masked import NO_SHAPE, in_ranges, starts_of
 
-Indices: TypeAlias = npt.NDArray[np.uint32]
+type Indices = npt.NDArray[np.uint32]
 
 MARK_BYTES = 4
 """The size of a mark in memory; see `base/kernels/shapes.h`."""
@@ -27,7 +27,7 @@ class Values(NamedTuple):
 
     start: Indices
     value: npt.NDArray[np.unsignedinteger]
-    distinct: "pa.LargeStringArray"
+    distinct: pa.LargeStringArray
     rank: Indices
 
 
@@ -142,7 +142,7 @@ def sorted_order(numbers: npt.NDArray[np.integer]) -> Rows:
     return narrow.argsort(kind="stable")
 
 
-def _numbered(stored: StoredBlock) -> "tuple[pa.LargeStringArray, Indices]":
+def _numbered(stored: StoredBlock) -> tuple[pa.LargeStringArray, Indices]:
     text, offsets = stored.texts.decode()
     slots_count = stored.column.count
     text, offsets, first_slot = run(
@@ -168,7 +168,7 @@ def _seconds_of(stored: StoredBlock) -> npt.NDArray[np.signedinteger]:
     return seconds.astype(np.min_scalar_type(-last - 1))
 
 
-def _validated(strings: "pa.LargeStringArray") -> "pa.LargeStringArray":
+def _validated(strings: pa.LargeStringArray) -> pa.LargeStringArray:
     try:
         strings.validate(full=True)
     except pa.ArrowException as error:

@@ -41,7 +41,7 @@ class Numbers(msgspec.Struct, frozen=True, array_like=True):
     planes: list[bytes]
 
     @classmethod
-    def of(cls, parts: Sequence[npt.NDArray[Any]]) -> "Numbers":
+    def of(cls, parts: Sequence[npt.NDArray[Any]]) -> Numbers:
         numbers = np.concatenate(parts, axis=None)
         width = max(-(-int(numbers.max(initial=0)).bit_length() // 8), 1)
         planes = ((numbers >> 8 * n).astype(np.uint8) for n in range(width))
@@ -66,7 +66,7 @@ class Strings(msgspec.Struct, frozen=True, array_like=True):
     frame: bytes
 
     @classmethod
-    def of(cls, parts: "Sequence[pa.Array]") -> "Strings":
+    def of(cls, parts: Sequence[pa.Array]) -> Strings:
         text = np.concatenate([*map(bytes_of, parts)])
         lengths = Numbers.of([*map(value_bytes_of, parts)])
         return cls(lengths, len(text), zstandard.compress(text.data, TEXT_LEVEL))
@@ -135,7 +135,7 @@ def encode_block(parts: Sequence[MaskedLines], seconds: Rows) -> bytes:
     return msgspec.msgpack.encode(block)
 
 
-def decode_block(data: "bytes | pa.Buffer") -> StoredBlock:
+def decode_block(data: bytes | pa.Buffer) -> StoredBlock:
     """Return a block whose columns are still compressed. Raises: Undecodable."""
     try:
         return _DECODER.decode(data)

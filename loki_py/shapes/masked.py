@@ -84,17 +84,17 @@ class MaskedLines:
 
     detail: Detail
     outline: Outline | None
-    texts: "pa.LargeBinaryArray"
+    texts: pa.LargeBinaryArray
     logfmt_names: npt.NDArray[np.uint64]
     code: Rows
     column: Rows
     alphabets: Alphabets
     values_counts: Rows
-    values: "pa.LargeStringArray"
+    values: pa.LargeStringArray
     value: npt.NDArray[np.uint16]
 
     @classmethod
-    def without_shapes(cls, rows_count: int) -> "MaskedLines":
+    def without_shapes(cls, rows_count: int) -> MaskedLines:
         return cls(
             detail=Detail.NOTHING,
             outline=None,

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -16,7 +16,7 @@ from loki_py.shapes.block import MARK_BYTES
 from loki_py.shapes.dictionary import Dictionary
 from loki_py.shapes.masked import Outline
 
-Mask: TypeAlias = npt.NDArray[np.bool_]
+type Mask = npt.NDArray[np.bool_]
 
 NEEDS_VALUES = 1
 NEEDS_LINES = 2
@@ -40,7 +40,7 @@ class Doubts(NamedTuple):
     matters: Mask
     verdict: npt.NDArray[np.uint8]
 
-    def __or__(self, other: "Doubts") -> "Doubts":
+    def __or__(self, other: Doubts) -> Doubts:
         return Doubts(self.matters | other.matters, self.verdict | other.verdict)
 
     @property
@@ -59,13 +59,13 @@ class Shapes:
     """
 
     dictionary: Dictionary
-    texts: "pa.LargeStringArray"
+    texts: pa.LargeStringArray
     origin: Rows
     row: Rows
     code: Rows
 
     @classmethod
-    def of(cls, dictionary: Dictionary) -> "Shapes":
+    def of(cls, dictionary: Dictionary) -> Shapes:
         origin = np.arange(len(dictionary.texts))
         row = np.arange(len(dictionary.code))
         return cls(
@@ -84,7 +84,7 @@ class Shapes:
         own = np.bitwise_or.reduce(self.dictionary.classes.take(self.origin))
         return bool(int(own) & classes)
 
-    def take(self, rows: Rows) -> "Shapes":
+    def take(self, rows: Rows) -> Shapes:
         """Return the rows at some ascending positions."""
         if len(rows) == len(self.row):
             return self
@@ -92,7 +92,7 @@ class Shapes:
             self, row=self.row.take(rows), code=self.code.take(rows)
         ).compacted()
 
-    def compacted(self) -> "Shapes":
+    def compacted(self) -> Shapes:
         """Drop the texts that no row has, if that is worth a copy."""
         is_used = self.is_used
         sizes = value_bytes_of(self.texts)
@@ -103,10 +103,10 @@ class Shapes:
         texts = pc.call_function("array_take", [self.texts, array_of(pa.int64(), used)])
         return Shapes(self.dictionary, texts, self.origin.take(used), self.row, code)
 
-    def with_texts(self, texts: "pa.LargeStringArray") -> "Shapes":
+    def with_texts(self, texts: pa.LargeStringArray) -> Shapes:
         return replace(self, texts=texts)
 
-    def emptied(self, texts: Mask) -> "Shapes":
+    def emptied(self, texts: Mask) -> Shapes:
         """Return the shapes with "" in place of the marked texts."""
         if not texts.any():
             return self
@@ -115,7 +115,10 @@ class Shapes:
     def outlined(self, hides: Callable[[Outline], bool] = lambda _: True) -> Mask:
         """Mark the texts whose outline leaves out something that is needed."""
         hiding = [each is not None and hides(each) for each in self.dictionary.outlines]
-        return np.array(hiding).take(self.dictionary.outline.take(self.origin))
+        is_hidden: Mask = np.array(hiding).take(
+            self.dictionary.outline.take(self.origin)
+        )
+        return is_hidden
 
     def doubting(self, texts: Mask) -> Doubts:
         """Return that the lines of the marked texts are needed."""
@@ -146,7 +149,7 @@ class Shapes:
         )
         return Doubts(matters.copy(), verdict.copy()), outputs
 
-    def filled(self, slots: Mask, *, bytes_max: int) -> "tuple[Shapes, Rows] | None":
+    def filled(self, slots: Mask, *, bytes_max: int) -> tuple[Shapes, Rows] | None:
         """Replace the marks of some stored slots by the values of each row.
 
         Return the distinct results, and the text that each was made of; None if they

@@ -40,7 +40,7 @@ class StoredValues(NamedTuple):
     """The fields of `MaskedLines` that have these names."""
 
     values_counts: Rows
-    values: "pa.LargeStringArray"
+    values: pa.LargeStringArray
     value: npt.NDArray[np.uint16]
 
 

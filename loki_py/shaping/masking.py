@@ -46,8 +46,8 @@ class Masking(NamedTuple):
         value: for each slot and each of its lines, a position in `values`.
     """
 
-    lines: "pa.LargeStringArray"
-    texts: "pa.LargeBinaryArray"
+    lines: pa.LargeStringArray
+    texts: pa.LargeBinaryArray
     code: Rows
     column: Rows
     rows: Rows
@@ -64,7 +64,7 @@ class Limits(NamedTuple):
     column_bytes_max: int
 
 
-def sample_of(lines: "pa.LargeStringArray") -> "pa.LargeStringArray":
+def sample_of(lines: pa.LargeStringArray) -> pa.LargeStringArray:
     """Return some of the lines. An irrational step avoids the period of any loop."""
     if len(lines) <= SURVEYED_ROWS_MAX:
         return lines
@@ -72,7 +72,7 @@ def sample_of(lines: "pa.LargeStringArray") -> "pa.LargeStringArray":
     return lines.take(np.unique((shares * len(lines)).astype(np.int64)))
 
 
-def variety_of(lines: "pa.LargeStringArray") -> tuple[Rows, npt.NDArray[np.float64]]:
+def variety_of(lines: pa.LargeStringArray) -> tuple[Rows, npt.NDArray[np.float64]]:
     """Return the keys in a sample, and the entropy of each one's text, in bits."""
     sample = sample_of(lines)
     _, entries, _, (count,) = run(
@@ -92,7 +92,7 @@ def variety_of(lines: "pa.LargeStringArray") -> tuple[Rows, npt.NDArray[np.float
 
 
 def masking_of(
-    lines: "pa.LargeStringArray", text_keys: Rows, limits: Limits
+    lines: pa.LargeStringArray, text_keys: Rows, limits: Limits
 ) -> Masking | None:
     """Return the shapes of the lines; None if they exceed the limits."""
     size_bytes = total_bytes_of(lines)

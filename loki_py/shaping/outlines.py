@@ -29,7 +29,7 @@ VALUE_BYTES_MAX = 8
 """A field is kept only if its distinct values have at most this size for each line."""
 
 
-def outlined(lines: "pa.LargeStringArray") -> "Iterator[tuple[Outline, pa.Array]]":
+def outlined(lines: pa.LargeStringArray) -> Iterator[tuple[Outline, pa.Array]]:
     """Yield outlines of the lines, with fewer and fewer fields.
 
     Raises: RequestRejected if the fields need more memory than a query may use.

@@ -50,7 +50,7 @@ NAMES_MAX = 4_096
 """With more names in logfmt pairs, the shapes get no filters of names."""
 
 
-def masked_lines_of(lines: "pa.LargeStringArray", budget_bytes: int) -> MaskedLines:
+def masked_lines_of(lines: pa.LargeStringArray, budget_bytes: int) -> MaskedLines:
     """Return the shapes of the lines; a `chunks.pack.shape_writer.Shaper`.
 
     Args:
@@ -85,8 +85,8 @@ def masked_lines_of(lines: "pa.LargeStringArray", budget_bytes: int) -> MaskedLi
 
 
 def _attempts(
-    lines: "pa.LargeStringArray",
-) -> "Iterator[tuple[Outline | None, pa.LargeStringArray, Rows]]":
+    lines: pa.LargeStringArray,
+) -> Iterator[tuple[Outline | None, pa.LargeStringArray, Rows]]:
     """Yield what to mask, and the keys of its text variables."""
     yield None, lines, NO_KEYS
     keys, bits = variety_of(lines)
@@ -105,7 +105,7 @@ def _compressed_bytes_of(masking: Masking) -> int:
 
 
 def _logfmt_names_of(
-    lines: "pa.LargeStringArray", masking: Masking, detail: Detail
+    lines: pa.LargeStringArray, masking: Masking, detail: Detail
 ) -> npt.NDArray[np.uint64]:
     """Return each shape's filter of names; masked numbers alone hide no pair."""
     cells = logfmt_fields(lines).cells if detail is Detail.FIELDS else None

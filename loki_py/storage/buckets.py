@@ -3,14 +3,13 @@
 from collections.abc import Callable, Iterator, Sequence
 from importlib import import_module
 from itertools import groupby
-from typing import TypeAlias
 
 from prometheus_client import CollectorRegistry
 
 from loki_py.config.storage_schema import StorageConfig
 from loki_py.storage.abc import Bucket
 
-NewBuckets: TypeAlias = Callable[
+type NewBuckets = Callable[
     [Sequence[StorageConfig], CollectorRegistry], Sequence[Bucket]
 ]
 """Returns an unconnected client per storage config; the clients share metrics."""

@@ -7,12 +7,9 @@ import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
-from typing import TypeVar
 
 from loki_py.errors import ObjectNotFound, Unavailable
 from loki_py.storage.abc import ObjectStore
-
-T = TypeVar("T")
 
 LISTINGS_MAX = 10
 """How often objects are listed, if others keep replacing them while they are read."""
@@ -44,7 +41,7 @@ def put_confirmed(store: ObjectStore, key: str, source: bytes | Path) -> None:
     raise Unavailable(f"the object store acknowledged {key}, but {problem}")
 
 
-def read_listed(
+def read_listed[T](
     listing: Callable[[], Iterable[str]], read: Callable[[str], T]
 ) -> dict[str, T]:
     """Return what `read` gives for every key of one listing, in ascending order.

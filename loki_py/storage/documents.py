@@ -11,7 +11,6 @@ Blocking; called on pool threads.
 import re
 from collections.abc import Callable, Mapping
 from hashlib import sha256
-from typing import Generic, TypeVar
 
 import msgspec
 
@@ -23,8 +22,6 @@ from loki_py.model.object_keys import ObjectKind, prefix_of
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.confirmed import put_confirmed
 from loki_py.storage.removal import Reason, remove_object
-
-T = TypeVar("T")
 
 VERSIONS_RETAINED = 5
 """Versions retained per document, including the newest."""
@@ -56,7 +53,7 @@ def newest_of(store: ObjectStore, prefix: str) -> Mapping[str, str]:
     return {f"{key.rpartition('/')[0]}/": key for key in versions_of(store, prefix)}
 
 
-class Documents(Generic[T]):
+class Documents[T]:
     """Reads and writes documents by key prefix; every method may raise Unavailable.
 
     Args:
@@ -110,7 +107,7 @@ class _Versioned(msgspec.Struct):
     version: int = 1
 
 
-def decode_versioned(data: bytes, kind: type[T], *, version: int, what: str) -> T:
+def decode_versioned[T](data: bytes, kind: type[T], *, version: int, what: str) -> T:
     """Decode a JSON object; its version is checked before its other fields.
 
     Raises: UnknownVersion, CorruptData.

@@ -112,7 +112,7 @@ def parse_xml(body: bytes) -> ET.Element | None:
     """Return the root element; None unless the body is a whole document."""
     try:
         return ET.fromstring(body.lstrip())  # noqa: S314  # expat limits entities
-    except (ET.ParseError, LookupError, ValueError):  # also for an unknown encoding
+    except ET.ParseError, LookupError, ValueError:  # also for an unknown encoding
         return None
 
 

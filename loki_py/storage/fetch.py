@@ -7,19 +7,16 @@ ranges first, and I/O threads fetch them while other threads decode.
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Executor
-from typing import TypeAlias, TypeVar
 
 import pyarrow as pa
 
 from loki_py.chunks.pack.byte_ranges import ByteRange, coalesce
 from loki_py.errors import TruncatedData
 
-T = TypeVar("T")
-
-ReadRange: TypeAlias = Callable[[int, int], "bytes | pa.Buffer"]
+type ReadRange = Callable[[int, int], "bytes | pa.Buffer"]
 """Returns the bytes of one object at an offset and length. Blocking."""
 
-Buffers: TypeAlias = list[tuple[int, pa.Buffer]]
+type Buffers = list[tuple[int, pa.Buffer]]
 """Fetched ranges as (offset, bytes) pairs, in ascending order."""
 
 REQUESTS_MAX = 32
@@ -60,7 +57,7 @@ class Fetch:
             request.cancel()
 
 
-def prefetched(
+def prefetched[T](
     pool: Executor,
     reads: Iterable[tuple[T, ReadRange, Iterable[ByteRange]]],
     *,

@@ -212,7 +212,7 @@ def _entries_of(root: Path, folder: str) -> list[os.DirEntry[str]]:
     try:
         with os.scandir(root / folder) as entries:
             named = [(folder + entry.name, entry) for entry in entries]
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return []
     return [entry for key, entry in named if is_key(key) and key != "lost+found"]
 

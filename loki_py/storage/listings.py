@@ -2,11 +2,9 @@
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from loki_py.errors import Unavailable
-
-T = TypeVar("T")
 
 PAGES_MAX = 1_000_000
 
@@ -25,7 +23,7 @@ class Position(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Page(Generic[T]):
+class Page[T]:
     """One response; `is_truncated` is None if it does not say."""
 
     objects: Mapping[str, T]
@@ -34,7 +32,7 @@ class Page(Generic[T]):
     token: str
 
 
-def whole_listing(
+def whole_listing[T](
     request: Callable[[Position], Page[T]], what: str
 ) -> Iterator[Page[T]]:
     """Yield all pages; `what` begins an error's message.

@@ -15,7 +15,7 @@ const MESSAGES = {
 export async function logIn() {
   const sent = state.tenant;
   let session = await request("session");
-  for (let problem = ""; session.needs_token && !session.name; ) {
+  for (let problem = ""; session.needs_token && !session.name;) {
     const body = new URLSearchParams({ token: await askForToken(session, problem) });
     try {
       await request("session", {}, { method: "POST", body });

@@ -47,7 +47,7 @@ def command_of(first: bytes) -> bytes:
     return bytes(_fields_of(_fields_of(first).get(_DESCRIPTOR, b"")).get(_COMMAND, b""))
 
 
-def encode_data(content: "pa.Schema | pa.RecordBatch", notes: bytes = b"") -> bytes:
+def encode_data(content: pa.Schema | pa.RecordBatch, notes: bytes = b"") -> bytes:
     """Return the `FlightData` of a schema, or of a batch without dictionaries."""
     message = pa.ipc.read_message(content.serialize())
     parts = [bytes_field(_HEADER, message.metadata.to_pybytes())]
@@ -68,7 +68,7 @@ class BatchReader:
         self._expansion = Expansion()
         self._batches: pa.RecordBatchStreamReader | None = None
 
-    def next_batch(self, expansion: Expansion) -> "pa.RecordBatch | None":
+    def next_batch(self, expansion: Expansion) -> pa.RecordBatch | None:
         """Return the next batch; None at the end.
 
         Raises: ValidationFailed, BodyTooLarge; what `expansion` and the messages raise.
@@ -122,7 +122,7 @@ class _Table(NamedTuple):
         offset = Decbuf(self.data, offsets + at).u16le()
         return offset and self.start + offset
 
-    def child(self, field: int) -> "_Table":
+    def child(self, field: int) -> _Table:
         """Return the table or vector that a field refers to."""
         if not (at := self.position_of(field)):
             raise TruncatedData("its header lacks a field")

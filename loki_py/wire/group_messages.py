@@ -80,10 +80,12 @@ def _has_valid_parts(group: GroupBatch) -> bool:
         return True
     lowest = np.minimum.reduceat(batch.stream, rows[:-1]).tolist()
     highest = np.maximum.reduceat(batch.stream, rows[:-1]).tolist()
-    return all(map(le, streams, lowest)) and all(map(lt, highest, streams[1:]))
+    return all(map(le, streams, lowest, strict=False)) and all(
+        map(lt, highest, streams[1:], strict=False)
+    )
 
 
 def _are_edges(edges: Sequence[int], count: int, end: int) -> bool:
     if len(edges) != count + 1 or (edges[0], edges[-1]) != (0, end):
         return False
-    return count < 2 or all(map(lt, edges, edges[1:]))
+    return count < 2 or all(map(lt, edges, edges[1:], strict=False))

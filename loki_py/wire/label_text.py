@@ -26,12 +26,8 @@ _TOKEN = re.compile(
     re.DOTALL,
 )
 _PLAIN_PAIR = re.compile(r'([a-zA-Z_][a-zA-Z0-9_]*+)="([^"\\\n]*+)"')
-_PLAIN_LABELS = re.compile(rf"\{{(?:{_PLAIN_PAIR.pattern}(?:, ?|(?=\}}))|(?!))*+\}}")
-"""Matches labels as agents print them, unless a value has an escape.
-
-Without the alternative that always fails, Debian's Python 3.11.2 consumes an incomplete
-last pair, and so accepts `{a="b", c}`.
-"""
+_PLAIN_LABELS = re.compile(rf"\{{(?:{_PLAIN_PAIR.pattern}(?:, ?|(?=\}})))*+\}}")
+"""Matches labels as agents print them, unless a value has an escape."""
 _SPACE = re.compile(r"[ \t\r\n]*")
 _ESCAPE = re.compile(
     r"(?P<bytes>(?:\\x[0-9a-fA-F]{2}|\\[0-7]{3})+)|\\(?:(?P<short>[abfnrtv\\'\"])"

@@ -15,7 +15,7 @@ Pure: `transport` sends and receives.
 
 import struct
 from collections.abc import Mapping, Sequence
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 import msgspec
 
@@ -44,8 +44,6 @@ It must change whenever the meaning of a plan or of a partial result changes.
 Peers with the same version can evaluate queries for each other."""
 
 _UNSTATED_PLANS = "2"
-
-Header = TypeVar("Header", bound=msgspec.Struct)
 
 
 class GroupRequest(msgspec.Struct):
@@ -93,7 +91,7 @@ class ColumnsDesc(msgspec.Struct):
     metadata: list[str] | None
 
     @classmethod
-    def of(cls, columns: Columns) -> "ColumnsDesc":
+    def of(cls, columns: Columns) -> ColumnsDesc:
         names = columns.metadata
         return cls(columns.line, None if names is None else sorted(names))
 
@@ -138,7 +136,7 @@ class SelectRequest(msgspec.Struct):
     arrivals: bool = False
 
     @classmethod
-    def of(cls, tenant: str, scan: Scan, *, cells: bool) -> "SelectRequest":
+    def of(cls, tenant: str, scan: Scan, *, cells: bool) -> SelectRequest:
         rows = matchers_in(scan.matchers), scan.start_ns, scan.end_ns
         how = ColumnsDesc.of(scan.columns), scan.newest_first, scan.prefilter.literals
         restrictions = restrictions_in(scan.matchers)
@@ -337,7 +335,7 @@ class SeriesRequest(msgspec.Struct):
     @classmethod
     def of(
         cls, tenant: str, conditions: Conditions, *, start_ns: int, end_ns: int
-    ) -> "SeriesRequest":
+    ) -> SeriesRequest:
         restrictions = restrictions_in(conditions)
         return cls(tenant, matchers_in(conditions), start_ns, end_ns, restrictions)
 
@@ -373,7 +371,7 @@ class SelectorDesc(msgspec.Struct):
     restrictions: Restrictions = ()
 
     @classmethod
-    def of(cls, conditions: Conditions) -> "SelectorDesc":
+    def of(cls, conditions: Conditions) -> SelectorDesc:
         return cls(matchers_in(conditions), restrictions_in(conditions))
 
     def conditions(self) -> tuple[Condition, ...]:
@@ -502,7 +500,9 @@ def encode_message(header: msgspec.Struct, payload: Sequence[Any] = ()) -> bytes
     return b"".join((_HEAD.pack(MAGIC, VERSION, len(encoded)), encoded, *payload))
 
 
-def decode_message(data: Buffer, kind: type[Header]) -> tuple[Header, memoryview]:
+def decode_message[Header: msgspec.Struct](
+    data: Buffer, kind: type[Header]
+) -> tuple[Header, memoryview]:
     """Return the header and the payload, which is not copied.
 
     Raises: UnknownVersion if a newer program sent it; CorruptData.

@@ -23,12 +23,12 @@ A null takes 8 bytes, so one row with many names would make all other rows expen
 
 def metadata_columns(
     rows: Rows,
-    names: "pa.LargeStringArray",
-    values: "pa.LargeStringArray",
+    names: pa.LargeStringArray,
+    values: pa.LargeStringArray,
     *,
     count: int,
     columns_min: int = 1,
-) -> tuple[Mapping[str, "pa.LargeStringArray"], "pa.MapArray | None"]:
+) -> tuple[Mapping[str, pa.LargeStringArray], pa.MapArray | None]:
     """Return a column of `count` rows per name, and a map column for the rest.
 
     If a row has a name twice, the last value wins. The first METADATA_COLUMNS_MAX names
@@ -69,7 +69,7 @@ def metadata_columns(
     return columns, rest.cast(REST_TYPE)
 
 
-def _taken(values: "pa.LargeStringArray", pair_of: Rows) -> "list[pa.LargeStringArray]":
+def _taken(values: pa.LargeStringArray, pair_of: Rows) -> list[pa.LargeStringArray]:
     """Build one column per row of `pair_of`, which indexes `values`; -1 gives null."""
     taken = pc.call_function("array_take", [values, indices_of(pair_of)])
     count = pair_of.shape[1]

@@ -213,7 +213,7 @@ def _check_streams(what: str, stream: Any, streams: Sequence[LabelSet]) -> None:
         raise CorruptData(f"{what} refers to stream {stream.max()} of {len(streams)}")
 
 
-def encode_no_patterns() -> "pa.Buffer":
+def encode_no_patterns() -> pa.Buffer:
     """Return an empty table with the columns that release 0.4.0 expects."""
     text = pa.dictionary(pa.int32(), pa.string())
     types = dict.fromkeys(("stream", "level", "pattern"), text)

@@ -5,7 +5,6 @@ One invalid character must not fail a client's batch, so U+FFFD replaces it.
 
 import re
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 import msgspec
 import numpy as np
@@ -13,8 +12,6 @@ import pyarrow as pa
 
 from loki_py.base.encoding.expansion import Reserve, unreserved
 from loki_py.model.batch import Rows
-
-T = TypeVar("T")
 
 _FIRST_HALF, _SECOND_HALF = 1, 2
 _HALVES = np.zeros(256, np.uint8)
@@ -88,20 +85,20 @@ def with_escaped_controls(body: bytes, reserve: Reserve = unreserved) -> bytes:
     return escaped
 
 
-def decode_json(body: bytes, decode: Callable[[bytes], T]) -> T:
+def decode_json[T](body: bytes, decode: Callable[[bytes], T]) -> T:
     """Decode a body; if that fails because of invalid characters, repair and retry."""
     try:
         return decode(body)
     except msgspec.ValidationError:
         raise
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         valid = valid_json_of(body)
         if valid == body:
             raise
     return decode(valid)
 
 
-def texts_of(values: "Sequence[bytes] | pa.LargeBinaryArray") -> "pa.LargeStringArray":
+def texts_of(values: Sequence[bytes] | pa.LargeBinaryArray) -> pa.LargeStringArray:
     """Return the bytes as strings, replacing invalid UTF-8 with U+FFFD."""
     binary = pa.array(values, pa.large_binary())
     try:
@@ -111,7 +108,7 @@ def texts_of(values: "Sequence[bytes] | pa.LargeBinaryArray") -> "pa.LargeString
         return pa.array(cleaned, pa.large_string())
 
 
-def texts_of_spans(data: bytes, start: Rows, end: Rows) -> "pa.LargeStringArray":
+def texts_of_spans(data: bytes, start: Rows, end: Rows) -> pa.LargeStringArray:
     """Return `data[start[i]:end[i]]` as strings.
 
     Spans must not overlap and must be in order.

@@ -20,7 +20,7 @@ import struct
 from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
-from typing import Any, TypeAlias, TypeVar, cast
+from typing import Any, cast
 
 import numpy as np
 
@@ -28,8 +28,6 @@ from loki_py.base.runtime.tasks import isolated, report_failure, settle
 from loki_py.base.runtime.tracebacks import drop_tracebacks
 from loki_py.errors import LokiError, NotReady, Unavailable
 from loki_py.workers.parcels import Packer, decode_parcel, encode_parcel, unpack
-
-T = TypeVar("T")
 
 READ_BYTES = 64 << 10
 """The size of a read. The rest of a longer message is read directly into its place."""
@@ -40,7 +38,7 @@ UNSENT_BYTES_MAX = 256 << 20
 _SIZE = struct.Struct("<Q")
 _NOTIFY, _CALL, _ENTER, _CANCEL, _RESPOND = range(5)
 
-_Request: TypeAlias = tuple[str | int, str, tuple[object, ...], dict[str, object]]
+type _Request = tuple[str | int, str, tuple[object, ...], dict[str, object]]
 """The name or handle of an object, its method, and the arguments."""
 
 
@@ -84,11 +82,11 @@ class Link(asyncio.BufferedProtocol):
         finally:
             del self._objects[handle]
 
-    def proxy(self, kind: Callable[..., T], handle: int = 0) -> T:
+    def proxy[T](self, kind: Callable[..., T], handle: int = 0) -> T:
         """Return an object that has only the methods of `kind`; they raise LinkLost."""
         return cast("T", _Proxy(self, kind, handle or kind.__name__))
 
-    def submit(self, call: Coroutine[Any, Any, T]) -> "Future[T]":
+    def submit[T](self, call: Coroutine[Any, Any, T]) -> Future[T]:
         """Start a call from another thread."""
         return asyncio.run_coroutine_threadsafe(call, self.loop)
 

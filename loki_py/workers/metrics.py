@@ -7,7 +7,6 @@ Most gauges describe the whole store already, and are those of the main process.
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from typing import TypeAlias
 
 import msgspec
 from prometheus_client import CollectorRegistry, Metric
@@ -32,9 +31,9 @@ COUNTING_GAUGES = frozenset({"loki_cache_fetched_keys", "loki_cache_hits"})
 RETAINED_MAX = 200_000
 """With more series of one metric from ended workers, their counts are forgotten."""
 
-_Series: TypeAlias = tuple[str, tuple[tuple[str, str], ...]]
-_Values: TypeAlias = dict[_Series, float]
-Samples: TypeAlias = dict[str, bytes]
+type _Series = tuple[str, tuple[tuple[str, str], ...]]
+type _Values = dict[_Series, float]
+type Samples = dict[str, bytes]
 """The series of each metric and their values, by its name. They are kept encoded, since
 the main process holds them for each worker and tenant."""
 

@@ -74,7 +74,7 @@ class _Uploads:
     async def upload(self, key: str, source: bytes | Path) -> None:
         try:
             await in_own_thread(partial(self.put, key, source), name="upload")
-        except (LokiError, OSError):
+        except LokiError, OSError:
             self.has_failed = True
             raise
 

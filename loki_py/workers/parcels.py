@@ -11,7 +11,7 @@ import pickle
 import struct
 from collections.abc import Callable, Mapping, Sequence
 from types import MappingProxyType
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
@@ -28,10 +28,10 @@ ALIGNMENT = 16
 COPIED_BYTES_MAX = 4 << 10
 """A buffer of up to this size is copied into the pickle, which is faster."""
 
-Parcel: TypeAlias = Sequence[Any]
+type Parcel = Sequence[Any]
 """A pickle and its buffers. It can be a part of another parcel's value."""
 
-Reduced: TypeAlias = tuple[Callable[..., object], tuple[object, ...]]
+type Reduced = tuple[Callable[..., object], tuple[object, ...]]
 
 
 class Packer(pickle.Pickler):
@@ -98,7 +98,7 @@ def _reduce_batch(batch: EntryBatch) -> Reduced:
 
 
 def _batch_of(
-    streams: Sequence[LabelSet], shape: BatchShape, data: "pa.Buffer"
+    streams: Sequence[LabelSet], shape: BatchShape, data: pa.Buffer
 ) -> EntryBatch:
     columns = pa.ipc.read_record_batch(data, shape.schema)
     stream = numbers_of(columns.column(0), np.uint32)

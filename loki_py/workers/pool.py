@@ -330,7 +330,7 @@ class WorkerPool:
 async def _updated(worker: Worker, changed: Mapping[str, object]) -> None:
     try:
         await worker.calls.update(changed)
-    except (LokiError, OSError):
+    except LokiError, OSError:
         worker.link.close()  # it must not go on with outdated tokens
 
 

@@ -50,7 +50,7 @@ class PushCalls:
     ingesters: EntrySink
     labels: LabelCache
 
-    async def push(self, message: "pa.Buffer", decisions: int) -> PushResult:
+    async def push(self, message: pa.Buffer, decisions: int) -> PushResult:
         def on_decided(tenants: Collection[str], result: PushResult) -> None:
             self.link.proxy(_Decisions, decisions).note([*tenants], result)
 

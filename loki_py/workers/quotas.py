@@ -30,7 +30,7 @@ class QuotaTable:
         self._cells = cells.reshape(len(Quotas._fields), ROWS, -1)
 
     @classmethod
-    def new(cls, workers_count: int) -> "QuotaTable":
+    def new(cls, workers_count: int) -> QuotaTable:
         cells_count = len(Quotas._fields) * ROWS * (workers_count + 1)
         memory = SharedMemory([bytes(8 * cells_count)])
         return cls(memory.address, memory)

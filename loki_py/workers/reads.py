@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Any, Literal, TypeAlias, cast
+from typing import Any, Literal, cast
 from weakref import WeakValueDictionary
 
 from loki_py.base.runtime.checkpoints import current_job
@@ -35,7 +35,7 @@ SELECTS_MAX = 5
 SELECTING_MAX, SELECTING_EACH_MAX = 64, 4
 """How many selections may be on their way to a worker, and how many of one tenant."""
 
-View: TypeAlias = Literal["complete", "partial", "backlog"]
+type View = Literal["complete", "partial", "backlog"]
 """How a ring is read; see `ReplicatedSource.allowing_partial` and `waiting_for_all`."""
 
 

@@ -99,7 +99,7 @@ class References:
         self._blocks = BlockStore(Path())  # only holds the mapped files
         self._labels, self._decoding = LabelCache(), threading.Lock()
 
-    def pack(self, value: object, lists: "SentLists | None" = None) -> Parcel:
+    def pack(self, value: object, lists: SentLists | None = None) -> Parcel:
         """Raises: OSError if there is no shared memory."""
         return _ReferencePacker(self, lists or SentLists(Built)).pack(value)
 
@@ -126,7 +126,7 @@ class References:
         files = [*self._blocks.files.values()]
         return [local.generation for local in files if local.is_damaged]
 
-    def address_of(self, value: object, lists: "SentLists") -> Address | None:
+    def address_of(self, value: object, lists: SentLists) -> Address | None:
         """Share an object; return None if it must be copied."""
         if address := self._addresses.get(id(value)):
             return address

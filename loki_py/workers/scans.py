@@ -88,7 +88,7 @@ class _SentLeaf:
         except OSError:
             return None
 
-    def sent(self, task: ScanTask) -> "_SentTask":
+    def sent(self, task: ScanTask) -> _SentTask:
         rows: Any = task.fragment
         tombstones: Any = None
         relabel: Any = None
@@ -160,7 +160,7 @@ class _Worker:
 
     def read(
         self, tasks: Tasks, stats: ReadStats, costs: dict[str, StepCost]
-    ) -> "Future[Tasks | None]":
+    ) -> Future[Tasks | None]:
         parcel = self.leaf.pack([self.leaf.sent(t) for t in tasks if not t.is_done])
         return self.link.submit(self._read(tasks, parcel, stats, costs))
 

@@ -14,6 +14,7 @@ from launcher.ports import free_port
 from loki_py.app.serve import _serve
 from loki_py.app.wiring import wire
 from loki_py.base.runtime.logs import LogLevel
+from loki_py.client.pools import tls_context
 from loki_py.config.loader import parse_config
 
 TLS = "server.http_tls_config"
@@ -39,7 +40,7 @@ async def status_of(port, path, context):
 async def test_both_listeners_serve_tls_until_sigterm(tmp_path):
     authority = Authority(tmp_path)
     cert, key = authority.issue("server")
-    client = ssl.create_default_context(cafile=authority.file)
+    client = tls_context(authority.file)
     client.verify_flags &= ~ssl.VERIFY_X509_STRICT
     first, second = free_port(), free_port()
     config = parse_config(
@@ -88,7 +89,7 @@ async def keep_alive_connection(port, context):
             length = int(re.search(rb"content-length: (\d+)", head)[1])
             await reader.readexactly(length)
             return int(head.split()[1])
-        except (ConnectionError, asyncio.IncompleteReadError, ssl.SSLError):
+        except ConnectionError, asyncio.IncompleteReadError, ssl.SSLError:
             writer.transport.abort()
             return None
 
@@ -109,7 +110,7 @@ async def test_connection_closes_when_the_client_certificate_becomes_invalid(tmp
     shutil.copy(authority.file, trusted)
 
     def client_of(name, *, days):
-        context = ssl.create_default_context(cafile=authority.file)
+        context = tls_context(authority.file)
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         context.load_cert_chain(*authority.issue(name, host=name, days=days))
         return context

@@ -3,7 +3,6 @@
 import asyncio
 import json
 import socket
-import ssl
 import time
 from pathlib import Path
 
@@ -16,6 +15,7 @@ from websockets.exceptions import InvalidStatus
 
 from bench.support.server import Server
 from launcher.ports import free_port
+from loki_py.client.pools import tls_context
 
 CONFIG = (Path(__file__).parent / "nginx.conf").read_text()
 TAIL = "/loki/api/v1/tail?query=%7Bapp=%22web%22%7D"
@@ -66,7 +66,7 @@ def test_proxy_confines_users_to_their_tenant_and_blocks_admin_routes(tmp_path):
         "/etc/nginx/logs.htpasswd": str(tmp_path / "users"),
         "http://127.0.0.1:3100": server.url,
     }
-    tls = ssl.create_default_context(cafile=authority.file)
+    tls = tls_context(authority.file)
     address = f"team-a:secret@localhost:{port}"
     client = httpx.Client(
         base_url=f"https://{address}", verify=tls, trust_env=False, timeout=30

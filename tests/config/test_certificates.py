@@ -11,6 +11,7 @@ from prometheus_client import CollectorRegistry
 from structlog.testing import capture_logs
 
 from loki_py.base.runtime.clock import ManualClock
+from loki_py.client.pools import tls_context
 from loki_py.config.certificates import (
     ExpiryWatch,
     ServerCertificates,
@@ -47,7 +48,7 @@ class Files:
 
     def client(self, *, certificate=None):
         """Return an SSL context for a client."""
-        context = ssl.create_default_context(cafile=self.authority.file)
+        context = tls_context(self.authority.file)
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         if certificate is not None:
             context.load_cert_chain(*certificate)

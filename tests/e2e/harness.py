@@ -80,7 +80,7 @@ class Api:
             return Response(
                 response.status, response.read(), dict(response.getheaders())
             )
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             self._connection.close()
             raise
 
@@ -179,12 +179,12 @@ class Writers:
             for number in range(WRITERS)
         ]
 
-    def start(self) -> "Writers":
+    def start(self) -> Writers:
         for thread in self._threads:
             thread.start()
         return self
 
-    def join(self) -> "Writers":
+    def join(self) -> Writers:
         """Stop the threads and wait for the outstanding responses."""
         self._stopping.set()
         for thread in self._threads:
@@ -201,7 +201,7 @@ class Writers:
                 self._ledger.sent.update(pairs)
                 try:
                     response = api.push(streams)
-                except (OSError, http.client.HTTPException):
+                except OSError, http.client.HTTPException:
                     return
                 if response.status == 204:
                     self._ledger.acked.update(pairs)

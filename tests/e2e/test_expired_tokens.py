@@ -104,7 +104,8 @@ class Guarded:
         for lifetime_s in (2, 8, 32):
             claims["exp"] = int(time.time()) + lifetime_s
             with contextlib.suppress(InvalidStatus):  # it has expired on the way
-                return self.tail(jwt.encode(claims, self.key, "ES256")), claims["exp"]
+                token = jwt.encode(claims, jwt.Key.load(self.key, "ES256"))
+                return self.tail(token), claims["exp"]
         raise AssertionError("no JWT is accepted")
 
 

@@ -21,7 +21,7 @@ def compact(port):
     with Api(port) as api:
         try:
             api.request("POST", "/compactor/run", params={"closed": "true"})
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return
 
 

@@ -26,6 +26,7 @@ from websockets.sync.client import connect
 
 from bench.support.server import workers_of
 from launcher.programs import freeze
+from loki_py.client.pools import tls_context
 
 START_NS = (time.time_ns() // NS_PER_S - 1_800) * NS_PER_S
 END_NS = START_NS + 600 * NS_PER_S
@@ -408,7 +409,7 @@ def test_workers_follow_reloads_and_start_while_the_files_are_broken(tmp_path):
         )
 
     def statuses(token):
-        trusted = ssl.create_default_context(cafile=authority.file)
+        trusted = tls_context(authority.file)
         trusted.verify_flags &= ~ssl.VERIFY_X509_STRICT
         url = f"https://localhost:{server.port}/logs/loki/api/v1/query_range?query={{a=`b`}}"
         try:

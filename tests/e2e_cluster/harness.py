@@ -54,7 +54,7 @@ class Node(Server):
 
     skew_s = 0
 
-    def __init__(self, cluster: "Cluster", name: str, settings) -> None:
+    def __init__(self, cluster: Cluster, name: str, settings) -> None:
         self.name = name
         folder = cluster.folder / name
         folder.mkdir()
@@ -102,7 +102,7 @@ class Node(Server):
         with self.api() as api:
             return api.metric(name)
 
-    def sees(self, other: "Node") -> bool:
+    def sees(self, other: Node) -> bool:
         """Whether this node sees `other` as ACTIVE.
 
         The last heartbeat of `other` must be newer than the start of its process.
@@ -333,7 +333,7 @@ class Load:
                     query=f"sum(count_over_time({self.selector}[{seconds}s]))",
                     time=end_ns,
                 )
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return 0, 0
         if response.status != 200:
             with self._lock:

@@ -5,7 +5,6 @@ import json
 import os
 import re
 import shlex
-import ssl
 import subprocess
 from hashlib import sha256
 from pathlib import Path
@@ -23,6 +22,7 @@ from websockets.sync.client import connect
 from launcher.member import PROGRAM
 from launcher.minio import ACCESS_KEY, SECRET_KEY
 from launcher.ports import free_port
+from loki_py.client.pools import tls_context
 
 ROOT = Path(__file__).parents[2]
 PAGE = (ROOT / "docs/operate/cluster-setup.md").read_text()
@@ -141,7 +141,7 @@ def test_recipe_gives_a_cluster_with_tenants_that_outlasts_a_member(machines):
     address = f"localhost:{machines.ports[443]}"
     script = commands_below("7. Check it").replace("logs.example.com", address)
     script, trust = script.replace("lpy_…", operator), machines.authority
-    tls = ssl.create_default_context(cafile=trust)
+    tls = tls_context(trust)
 
     def checked():
         done = machines.shell(script, LOKI_CA_CERT_PATH=trust)

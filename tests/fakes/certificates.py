@@ -1,4 +1,7 @@
-"""A certificate authority for tests, and the certificates that it issues."""
+"""A certificate authority for tests, and the certificates that it issues.
+
+Like many private ones, they lack the extensions that Python's strict checks demand.
+"""
 
 from datetime import UTC, datetime, timedelta
 

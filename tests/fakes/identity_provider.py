@@ -75,7 +75,7 @@ class IdentityProvider:
         usual = {"iss": self.issuer, "aud": "logs", "sub": "user", "iat": now_s}
         given = usual | {"exp": now_s + 600} | claims
         claims = {name: value for name, value in given.items() if value is not None}
-        return jwt.encode(claims, key, algorithm="ES256", headers={"kid": key_id})
+        return jwt.encode(claims, jwt.Key.load(key, "ES256"), headers={"kid": key_id})
 
     def authorize(self, url, **claims):
         """Do what a user does at the provider; return the callback's parameters."""

@@ -105,7 +105,7 @@ class MemoryKv:
 
     async def watch(
         self, prefix: str, *, after_revision: int
-    ) -> AsyncGenerator[Sequence[KvChange], None]:
+    ) -> AsyncGenerator[Sequence[KvChange]]:
         """Yield past changes from the history, then new ones as they happen."""
         wakeup = asyncio.Event()
         self._wakeups[wakeup] = prefix

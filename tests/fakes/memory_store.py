@@ -34,7 +34,7 @@ class MemoryStore:
         except KeyError:
             raise ObjectNotFound(f"no object {key}") from None
 
-    def open_input(self, key: str, tail_bytes: int = 0) -> "pa.NativeFile":
+    def open_input(self, key: str, tail_bytes: int = 0) -> pa.NativeFile:
         """Return a reader of the object in memory."""
         return pa.BufferReader(self.get(key))
 

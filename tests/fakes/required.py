@@ -31,8 +31,8 @@ CONDA_FORGE = {
     "kube-apiserver": "kubernetes-server",
     "kube-controller-manager": "kubernetes-server",
     "nginx": "nginx",
-    "node": "nodejs",
-    "npm": "nodejs",
+    "node": "nodejs=26",
+    "npm": "nodejs=26",
     "podman": "podman",
     "trino-server": "trino-server",
 }

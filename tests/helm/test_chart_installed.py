@@ -2,7 +2,6 @@
 
 import contextlib
 import json
-import ssl
 import subprocess
 import time
 
@@ -22,6 +21,7 @@ from loki_py.app.kubernetes.rollout import Rollout
 from loki_py.app.kubernetes.scale import is_scaled_away
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.base.time_units import NS_PER_S
+from loki_py.client.pools import tls_context
 from loki_py.config.schema import StatefulSetConfig
 
 pytestmark = [pytest.mark.nightly, pytest.mark.timeout(600)]
@@ -134,7 +134,7 @@ def kubernetes(tmp_path_factory):
         api = httpx.Client(
             base_url=url,
             headers={"Authorization": f"Bearer {TOKEN}"},
-            verify=ssl.create_default_context(cafile=authority.file),
+            verify=tls_context(authority.file),
             trust_env=False,
             timeout=WAIT_S_MAX,
         )

@@ -170,7 +170,7 @@ async def test_copy_is_complete_or_fails_whichever_request_is_lost(tmp_path, has
             losing = LosingClient(client, lost)
             try:
                 _TenantCopy(losing, world.space, "t").sync(after)
-            except (ClickHouseError, Unavailable):
+            except ClickHouseError, Unavailable:
                 failures += 1
                 copy.sync(after)
             assert client.query(COUNT).result_rows == wanted, lost

@@ -79,7 +79,7 @@ def test_now_returns_the_current_time_instead_of_the_entry_timestamp():
         ),
         (
             "{{$a := repeat 4000000 `x`}}" + "{{$a = print $a ``}}" * 16,
-            "functions produce 20000245 bytes of the line, which is more than 16777216",
+            "functions produce 20000205 bytes of the line, which is more than 16777216",
         ),
         (
             "{{repeat 100001 `x` | count `x`}}",
@@ -91,7 +91,7 @@ def test_now_returns_the_current_time_instead_of_the_entry_timestamp():
         ),
         (
             "{{repeat 1000000 `[],` | printf `[%s1]` | fromJson}}",
-            "values of 131000116 bytes are more than 16777216",
+            "values of 131000108 bytes are more than 16777216",
         ),
         ('{{printf "%99999d" 1}}', "width 99999 is beyond 10000"),
         ('{{indent 9999999 "a"}}', "text of 9999999 bytes is longer than 4194304"),

@@ -53,7 +53,7 @@ def unescape(text, escapes=SHORT_ESCAPES, errors="strict"):
     try:
         units = ESCAPE.sub(meaning, text).encode("utf-16-le", "surrogatepass")
         return units.decode("utf-16-le", errors)
-    except (KeyError, UnicodeDecodeError):
+    except KeyError, UnicodeDecodeError:
         return None
 
 

@@ -33,7 +33,8 @@ def test_only_outdated_tests_fail(tmp_path, path):
         shutil.rmtree(tmp_path / name)
     for name in (*FROM_TODAY, ".venv"):
         (tmp_path / name).symlink_to(ROOT / name)
-    options = "-rfE", "--tb=short", "--continue-on-collection-errors"
+    options = ["-rfE", "--tb=short", "--continue-on-collection-errors"]
+    options += ["-Wignore::DeprecationWarning"]  # today's libraries are newer
     environment = {k: v for k, v in os.environ.items() if not k.startswith("PYTEST_")}
 
     done = subprocess.run(

@@ -159,7 +159,7 @@ class Bounds:
     may: set[Entry]
     at_risk: set[Entry]
 
-    def widen(self, other: "Bounds") -> None:
+    def widen(self, other: Bounds) -> None:
         self.must &= other.must
         self.may |= other.may
         self.at_risk |= other.at_risk

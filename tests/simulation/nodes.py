@@ -43,7 +43,7 @@ class Node:
         number: int,
         folder: Path,
         around: Surroundings,
-        config_of: Callable[["Node"], Config],
+        config_of: Callable[[Node], Config],
     ) -> None:
         self.number, self.name = number, f"node-{number}"
         self.address = f"10.0.0.{number + 1}"

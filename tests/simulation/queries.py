@@ -34,25 +34,25 @@ class Filter:
     matches: Callable[[Entry], bool]
     parser: str = ""
 
-    def then(self, text: str, matches: Callable[[Entry], bool]) -> "Filter":
+    def then(self, text: str, matches: Callable[[Entry], bool]) -> Filter:
         before = self.matches
         return Filter(
             f"{self.text} {text}", lambda e: before(e) and matches(e), self.parser
         )
 
-    def containing(self, needle: str) -> "Filter":
+    def containing(self, needle: str) -> Filter:
         quoted = json.dumps(needle, ensure_ascii=False)
         return self.then(f"|= {quoted}", lambda e: needle in e.line)
 
-    def parsed(self, parser: str) -> "Filter":
+    def parsed(self, parser: str) -> Filter:
         return Filter(f"{self.text} | {parser}", self.matches, parser)
 
-    def parsed_by_both(self, parser: str) -> "Filter":
+    def parsed_by_both(self, parser: str) -> Filter:
         """Add `| json | logfmt` like Logs Drilldown; `parser` is the lines' format."""
         text = f"{self.text} | json | logfmt | drop __error__, __error_details__"
         return Filter(text, self.matches, parser)
 
-    def where(self, name: str, value: str, *, is_equal: bool = True) -> "Filter":
+    def where(self, name: str, value: str, *, is_equal: bool = True) -> Filter:
         text = f'| {name}{"=" if is_equal else "!="}"{value}"'
         return self.then(text, lambda e: (self.label(e, name) == value) == is_equal)
 

@@ -150,7 +150,7 @@ class Server:
     def network(self) -> GrpcNetwork:
         return GrpcNetwork(self._around.network)
 
-    def job_runner_of(self, config: Config, instance_id: str) -> "MergeProcess":
+    def job_runner_of(self, config: Config, instance_id: str) -> MergeProcess:
         return MergeProcess(self, lambda: workspace_of(config, instance_id, self))
 
     async def spawn_worker(self, link, **_options) -> WorkerProcess:

@@ -19,7 +19,7 @@ START_S_MAX = 2.0
 class SocketEnd:
     """A transport that delivers in order, after a delay, and ends with its process."""
 
-    other: "SocketEnd"
+    other: SocketEnd
 
     def __init__(self, loop: Loop, new_link: Callable[[], Link]) -> None:
         self._loop, self._is_closed = loop, False
@@ -27,7 +27,7 @@ class SocketEnd:
         loop.call_soon_threadsafe(self._connect, new_link)
 
     @staticmethod
-    def pair(first: "SocketEnd", second: "SocketEnd") -> None:
+    def pair(first: SocketEnd, second: SocketEnd) -> None:
         first.other, second.other = second, first
         for end in (first, second):
             end._loop.process.on_death.append(end.close)
@@ -88,7 +88,7 @@ class WorkerProcess:
     def kill(self) -> None:
         SCHEDULER.kill(self.process)
 
-    def connect(self, number: int, other: "WorkerProcess", other_number: int) -> None:
+    def connect(self, number: int, other: WorkerProcess, other_number: int) -> None:
         SocketEnd.pair(
             SocketEnd(self.loop, lambda: self.wired.link_to(other_number)),
             SocketEnd(other.loop, lambda: other.wired.link_to(number)),

@@ -86,7 +86,7 @@ def with_palette(png):
     head = struct.pack(">IIBBBBB", width, height, 8, 3, 0, 0, 0)
     parts = (b"IHDR", head), (b"PLTE", palette.astype(np.uint8).tobytes())
     parts = (*parts, (b"IDAT", zlib.compress(rows.tobytes(), 9)), (b"IEND", b""))
-    return png[:8] + b"".join(map(png_chunk, *zip(*parts, strict=True)))
+    return png[:8] + b"".join(map(png_chunk, *zip(*parts, strict=True), strict=True))
 
 
 def png_chunk(name, body):

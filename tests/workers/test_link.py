@@ -60,7 +60,7 @@ async def test_concurrent_messages_of_any_size_arrive_whole_and_aligned(ends):
 
     found = await asyncio.gather(*(ends[0].echo(np.arange(n)) for n in counts))
 
-    assert all(map(np.array_equal, found, map(np.arange, counts)))
+    assert all(map(np.array_equal, found, map(np.arange, counts), strict=True))
     assert all(each.flags.aligned for each in found)
 
 

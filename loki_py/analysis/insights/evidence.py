@@ -98,8 +98,9 @@ class Evidence:
 
         A flood of errors is no such traffic, and nor is a surge of other services.
         """
-        cell, count = 2 * self._service + self._slice // INTERVALS, self._service.max()
-        now, before = _sums(cell, self._weight * ~self._is_fault, count + 1, 2).T
+        cell = 2 * self._service + self._slice // INTERVALS
+        count = int(self._service.max()) + 1
+        now, before = _sums(cell, self._weight * ~self._is_fault, count, 2).T
         overall = _divided(now.sum(), before.sum())
         return np.where(before > 0, _divided(now, before).clip(max=overall), overall)
 
@@ -131,7 +132,7 @@ class Evidence:
         service, weight = self._service, self._weight
         is_baseline, others = self._slice >= INTERVALS, eligible & ~mask
         before = (
-            _sums(service, weight * (each & is_baseline), service.max() + 1)
+            _sums(service, weight * (each & is_baseline), int(service.max()) + 1)
             for each in (mask, others)
         )
         usual = _divided(*before)[service] * weight * (others & ~is_baseline)
@@ -217,7 +218,7 @@ def _dispersion(slices: Floats, exposure: Floats) -> Floats:
         shares = np.add.reduceat(exposure, starts) / exposure.sum()
         expected = seen.sum(axis=1, keepdims=True) * shares
         squares = _divided((seen - expected) ** 2, expected).sum(axis=1)
-        found.append(squares / max(np.count_nonzero(shares) - 1, 1))
+        found.append(squares / max(int(np.count_nonzero(shares)) - 1, 1))
     return np.asarray(np.max(found, axis=0))
 
 
@@ -248,4 +249,4 @@ def _intervals_of(lines: pl.DataFrame, start_ns: int, end_ns: int) -> Rows:
     """Return in which of a range's `INTERVALS` each line is."""
     after_ns = lines["timestamp_ns"].to_numpy().astype(np.float64) - start_ns
     interval = after_ns * INTERVALS / max(end_ns - start_ns, 1)
-    return interval.astype(np.int64).clip(0, INTERVALS - 1)
+    return np.asarray(interval, np.int64).clip(0, INTERVALS - 1)

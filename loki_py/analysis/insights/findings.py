@@ -89,7 +89,7 @@ class _Share:
     affected: float
     lines: float
 
-    def stands_out_in(self, whole: "_Share") -> bool:
+    def stands_out_in(self, whole: _Share) -> bool:
         """Return whether these lines are far more affected than the rest of `whole`."""
         rest = _Share(max(whole.affected - self.affected, 1), whole.lines - self.lines)
         own, others = self.affected * rest.lines, rest.affected * self.lines
@@ -158,7 +158,7 @@ class Grouping:
         If one has nearly all of the excess, the others are left out: their healthy
         lines elsewhere would blame a zone for a service that merely runs in it.
         """
-        services = self._service[change.rows]
+        services: Rows = self._service[change.rows]
         excess = np.bincount(services, self._excess_of(change))
         if excess.max() >= OVERLAP_MIN * excess.sum():
             return np.array([excess.argmax()])

@@ -51,7 +51,7 @@ class Cells:
         chosen = cell.take(rows)
         return rows, (np.bincount(cell) / np.bincount(chosen)).take(chosen)
 
-    def counts(self, text: Rows, texts_count: int, weight: Floats | None) -> "pa.Table":
+    def counts(self, text: Rows, texts_count: int, weight: Floats | None) -> pa.Table:
         """Return the columns of `Counts.lines`, given the number of each row's text."""
         keys, key = dense_ids(self._cell * texts_count + text)
         shape = len(self._strata), self._steps_count, texts_count
@@ -69,14 +69,14 @@ class Cells:
         )
 
 
-def levels_of(batch: EntryBatch) -> "tuple[pa.Array, Rows]":
+def levels_of(batch: EntryBatch) -> tuple[pa.Array, Rows]:
     """Return the distinct levels, and each row's position among them."""
     column = batch.metadata.get(DETECTED_LEVEL, pa.nulls(len(batch), pa.large_string()))
     coded = column.dictionary_encode(null_encoding="encode")
     return coded.dictionary, coded.indices.to_numpy()
 
 
-def errors_among(levels: "pa.Array") -> Mask:
+def errors_among(levels: pa.Array) -> Mask:
     """Return which of some distinct levels are those of errors."""
     return np.array([bool(_is_error(n or "")) for n in levels.to_pylist()], np.bool_)
 

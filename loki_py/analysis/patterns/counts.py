@@ -5,7 +5,7 @@ masked if they are many. Pure.
 """
 
 from collections.abc import Sequence
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -94,8 +94,8 @@ def whole_counts(weights: npt.NDArray[np.number], step: Rows | int = 0) -> Rows:
 class _Counted(NamedTuple):
     """The counts of some rows; the `id` of `lines` is a position in `messages`."""
 
-    messages: "pa.Table"
-    lines: "pa.Table"
+    messages: pa.Table
+    lines: pa.Table
     rows: int
     rows_masked: int
 
@@ -109,7 +109,7 @@ class _Thinned(NamedTuple):
     rows: int
 
 
-_Partial: TypeAlias = _Counted | _Thinned | None
+type _Partial = _Counted | _Thinned | None
 
 
 def _joined(parts: Sequence[_Counted]) -> tuple[pl.DataFrame, pl.DataFrame]:
@@ -244,8 +244,8 @@ class MessageCounter:
 
 
 def _messages_of(
-    texts: "pa.Array", text: Rows, batch: EntryBatch, lines: pl.Series | None
-) -> "pa.Table":
+    texts: pa.Array, text: Rows, batch: EntryBatch, lines: pl.Series | None
+) -> pa.Table:
     """Return the columns of `Counts.messages`; `text` is each row's among `texts`."""
     times = batch.timestamp_ns
     first_ns, last_ns = (

@@ -26,8 +26,10 @@ def line_patterns_of(framed: pl.Series) -> pl.Series:
     """Return the pattern for each result of `framed_messages_of`."""
     frames, texts = unframed(framed)
     decoded = masked(texts)
-    templates = map(_escaped_like, grouped(decoded), decoded, texts)
-    return pl.Series([*map(_line_pattern_of, frames, templates)], dtype=pl.String)
+    templates = map(_escaped_like, grouped(decoded), decoded, texts, strict=True)
+    return pl.Series(
+        [*map(_line_pattern_of, frames, templates, strict=True)], dtype=pl.String
+    )
 
 
 def _escaped_like(template: str, decoded: str, text: str) -> str:

@@ -83,7 +83,7 @@ class Texts(ABC):
     @abstractmethod
     def of(
         self, batch: EntryBatch, table: StreamTable
-    ) -> "tuple[pa.DictionaryArray, pl.Series | None]":
+    ) -> tuple[pa.DictionaryArray, pl.Series | None]:
         """Return the texts of rows that have passed `filtering`, and their examples."""
 
 
@@ -101,7 +101,7 @@ class FramedMessages(Texts):
         self,
         batch: EntryBatch,
         table: StreamTable,  # noqa: ARG002
-    ) -> "tuple[pa.DictionaryArray, None]":
+    ) -> tuple[pa.DictionaryArray, None]:
         if batch.fields is not None:
             return batch.fields[_FIELD], None
         return _coded(framed_messages_of(pl.Series(batch.line))), None
@@ -126,7 +126,7 @@ class Keys(Texts):
 
     def of(
         self, batch: EntryBatch, table: StreamTable
-    ) -> "tuple[pa.DictionaryArray, pl.Series | None]":
+    ) -> tuple[pa.DictionaryArray, pl.Series | None]:
         if batch.fields is not None:
             return _with_metadata(batch.fields[_FIELD], batch, table), None
 
@@ -185,8 +185,8 @@ class _MaskedShapes(LeafShapes):
 
 
 def _with_metadata(
-    messages: "pa.DictionaryArray", batch: EntryBatch, table: StreamTable
-) -> "pa.DictionaryArray":
+    messages: pa.DictionaryArray, batch: EntryBatch, table: StreamTable
+) -> pa.DictionaryArray:
     """Return the keys of rows that have their masked messages in place of lines."""
     if batch.metadata_rest is None and not any(map(is_error_field, batch.metadata)):
         return messages
@@ -194,5 +194,5 @@ def _with_metadata(
     return _coded(keys_with_metadata(pl.Series(messages.dictionary_decode()), frame))
 
 
-def _coded(texts: pl.Series) -> "pa.DictionaryArray":
+def _coded(texts: pl.Series) -> pa.DictionaryArray:
     return texts.to_arrow(compat_level=pl.CompatLevel.oldest()).dictionary_encode()

@@ -117,7 +117,7 @@ async def put(
         try:
             text = await _text_of(request)
             group = await asyncio.to_thread(read_group, text)
-        except (RulesUnreadable, UnicodeDecodeError):
+        except RulesUnreadable, UnicodeDecodeError:
             raise ValidationFailed(UNREADABLE) from None
         request.parameters = Parameters([("group", group.name)])  # for the audit log
         await rules.put(tenant, unquote(namespace), group)

@@ -36,7 +36,7 @@ class Caller(NamedTuple):
     tenant: str = ""
     policy: LabelPolicy = UNRESTRICTED
 
-    def narrowed(self, policy: LabelPolicy) -> "Caller":
+    def narrowed(self, policy: LabelPolicy) -> Caller:
         """Return the caller with further restrictions; its own still apply."""
         tenants = self.tenant.split(SEPARATOR) if self.tenant else policy
         added = {

@@ -5,7 +5,7 @@ import os
 import re
 from dataclasses import dataclass, field
 from functools import partial
-from typing import BinaryIO, TypeAlias
+from typing import BinaryIO
 
 import msgspec
 from msgspec.structs import replace
@@ -43,7 +43,7 @@ _TOKENS = re.compile(
 )
 """Matches our tokens and JWTs at the start of a word, and our whole ones anywhere."""
 
-_Key: TypeAlias = tuple[str, ...]
+type _Key = tuple[str, ...]
 
 _log = logger_of(AUDIT)
 _MODE = 0o640
@@ -120,7 +120,7 @@ class AuditLog:
     clock: Clock = field(default_factory=SystemClock)
     repeats_s: float = REPEATS_S
     has_reads: bool = False
-    of_main: "AuditLog | None" = None
+    of_main: AuditLog | None = None
     _repeats: dict[_Key, dict[_Key, AuditedCall]] = field(default_factory=dict)
 
     def check_file(self) -> None:

@@ -24,6 +24,7 @@ from loki_py.base.runtime.lru import Lru
 from loki_py.base.runtime.reloading import Contents, ReloadStatus, read_settled
 from loki_py.base.runtime.tasks import TaskService, in_own_thread
 from loki_py.base.time_units import NS_PER_S
+from loki_py.client.pools import tls_context
 from loki_py.config.security_schema import IssuerConfig, check_secure_url
 from loki_py.errors import AccessDenied, ConfigInvalid
 
@@ -74,7 +75,7 @@ class _NoRedirects(urllib.request.HTTPRedirectHandler):
 
 def tls_context_of(config: IssuerConfig) -> ssl.SSLContext:
     """Return the TLS settings for calls to a provider. Blocking. Raises: OSError."""
-    return ssl.create_default_context(cafile=config.ca_file or None)
+    return tls_context(config.ca_file)
 
 
 class Discovery(TaskService):

@@ -62,7 +62,7 @@ class Issuer:
             try:
                 return jwt.decode(
                     token,
-                    key.public,
+                    jwt.Key.load(key.public, header["alg"]),
                     algorithms=sorted(key.algorithms),
                     audience=None if has_stand_in else audience,
                     issuer=self.config.issuer or None,

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from hashlib import blake2b
-from typing import Any, TypeAlias, get_args
+from typing import Any, get_args
 
 import msgspec
 
@@ -12,7 +12,7 @@ from loki_py.config.security_schema import IssuerConfig, RoleConfig, ScopeName
 from loki_py.model.matchers import Matcher, MatchType, literal_regex
 from loki_py.model.problems import listed
 
-JwtClaims: TypeAlias = Mapping[str, Any]
+type JwtClaims = Mapping[str, Any]
 
 ROLE_ID_BYTES = 6
 NAME_CHARS_MAX = 256
@@ -45,7 +45,7 @@ class _Wanted:
     pattern: Matcher | None
 
     @classmethod
-    def of(cls, claim: str, given: Sequence[str]) -> "_Wanted":
+    def of(cls, claim: str, given: Sequence[str]) -> _Wanted:
         values = [each.lower() for each in given] if claim == "email" else given
         patterns = "|".join(
             ".*".join(map(literal_regex, each.split("*")))
@@ -76,7 +76,7 @@ class Role:
     grant: Grant
 
     @classmethod
-    def of(cls, config: RoleConfig) -> "Role":
+    def of(cls, config: RoleConfig) -> Role:
         """Raises: ConfigInvalid."""
         claims = sorted((name, sorted(each)) for name, each in config.claims.items())
         digest = blake2b(ascii(claims).encode(), digest_size=ROLE_ID_BYTES).digest()

@@ -154,7 +154,7 @@ class Login:
             raise ValidationFailed(f"return_to must be a link below {home}")
         return link
 
-    async def _client(self, endpoints: Endpoints) -> "AsyncOAuth2Client":
+    async def _client(self, endpoints: Endpoints) -> AsyncOAuth2Client:
         if self._tls is None:
             self._tls = await asyncio.to_thread(self._prepare)
         from authlib.integrations.httpx_client import AsyncOAuth2Client  # noqa: PLC0415

@@ -9,7 +9,6 @@ import hmac
 import zlib
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from dataclasses import dataclass, field
-from typing import Generic, TypeVar
 
 import msgspec
 
@@ -20,8 +19,6 @@ from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.lru import Lru
 from loki_py.errors import AccessDenied
 
-T = TypeVar("T")
-
 SESSION = "lpy_session"
 """The kind of a finished login. Its value is used in place of a token."""
 
@@ -29,7 +26,7 @@ SESSIONS_CACHED_MAX = 10_000
 
 
 @dataclass(frozen=True, slots=True)
-class Signer(Generic[T]):
+class Signer[T]:
     """Signs values of one kind, and checks them when they come back.
 
     Attributes:

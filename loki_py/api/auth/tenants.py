@@ -2,14 +2,14 @@
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import Protocol, TypeAlias
+from typing import Protocol
 
 from loki_py.errors import NotReady, TenantInvalid, Unavailable, ValidationFailed
 from loki_py.model.problems import Kind
 from loki_py.model.tenancy import Mode, TenancyRecord
 from loki_py.model.tenants import check_tenant
 
-RawHeaders: TypeAlias = Iterable[tuple[bytes, bytes]]
+type RawHeaders = Iterable[tuple[bytes, bytes]]
 """The headers of a request, with lower-case names."""
 
 TENANTS_CACHED_MAX = 10_000

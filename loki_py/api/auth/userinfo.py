@@ -43,7 +43,7 @@ class UserInfo:
             async with asyncio.timeout(WAIT_S_MAX), self._requests:
                 body = await _get(url, access_token, tls)
             claims = decoder_of(dict[str, Any]).decode(body)
-        except (msgspec.MsgspecError, RecursionError):
+        except msgspec.MsgspecError, RecursionError:
             raise ValueError("its response is not a JSON object") from None
         except (
             httpx2.HTTPError,

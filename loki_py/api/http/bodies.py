@@ -2,7 +2,7 @@
 
 import threading
 from dataclasses import dataclass, field
-from typing import Self, TypeAlias
+from typing import Self
 
 from starlette.types import Receive
 
@@ -14,7 +14,7 @@ _lock = threading.Lock()
 """Guards all reservations, because decoders add to them from their threads."""
 
 
-BytesInFlight: TypeAlias = Quota
+BytesInFlight = Quota
 """Limits the bytes of all requests in progress, and each tenant's share of them."""
 
 

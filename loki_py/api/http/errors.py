@@ -6,7 +6,6 @@ internal errors are only logged.
 
 import json
 from dataclasses import dataclass
-from typing import TypeAlias
 
 from starlette.exceptions import HTTPException
 
@@ -34,7 +33,7 @@ TIMEOUT_TEXT = (
 )
 INTERNAL_TEXT = "internal error; see the server's log"
 
-Headers: TypeAlias = tuple[tuple[str, str], ...]
+type Headers = tuple[tuple[str, str], ...]
 TEXT_HEADERS: Headers = (
     ("content-type", "text/plain; charset=utf-8"),
     ("x-content-type-options", "nosniff"),

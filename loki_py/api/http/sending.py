@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, MutableMapping
 from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
@@ -13,8 +13,7 @@ from loki_py.api.context import TokenWatch
 from loki_py.api.http.responses import EncodedResponse, StreamedResponse
 from loki_py.errors import ClientGone
 
-T = TypeVar("T")
-Stoppable: TypeAlias = Callable[[], AbstractAsyncContextManager[None]]
+type Stoppable = Callable[[], AbstractAsyncContextManager[None]]
 
 SLICE_BYTES_MAX = 256 << 10
 """The maximum size of one write; the write timeout applies to each such slice."""
@@ -129,7 +128,7 @@ async def _send_slice(send: Send, data: bytes | memoryview) -> None:
     await asyncio.sleep(0)
 
 
-async def until_disconnect(receive: Receive, work: Awaitable[T]) -> T:
+async def until_disconnect[T](receive: Receive, work: Awaitable[T]) -> T:
     """Return the result of `work`; cancel it if the client disconnects first.
 
     `work` runs in the request's own task, because FastAPI dependencies that `work`
@@ -151,7 +150,7 @@ async def until_disconnect(receive: Receive, work: Awaitable[T]) -> T:
         await asyncio.sleep(0)  # lets the watcher end in this event loop iteration
 
 
-async def _disconnected(receive: Receive, task: "asyncio.Task[Any]") -> None:
+async def _disconnected(receive: Receive, task: asyncio.Task[Any]) -> None:
     """Cancel the task when the client disconnects."""
     while not (await receive())["type"].endswith(".disconnect"):
         pass

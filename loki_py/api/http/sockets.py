@@ -8,8 +8,8 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 _MARK = "loki_py.websocket"
 _FROM_URL = {
-    "X-Scope-OrgID": b"x-scope-orgid",
-    "X-Loki-Response-Encoding-Flags": b"x-loki-response-encoding-flags",
+    b"X-Scope-OrgID": b"x-scope-orgid",
+    b"X-Loki-Response-Encoding-Flags": b"x-loki-response-encoding-flags",
 }
 """Headers that a handshake may pass as URL parameters, as browsers cannot set them."""
 
@@ -48,9 +48,7 @@ def with_sockets(app: ASGIApp) -> ASGIApp:
 def _headers_from_url(scope: Scope) -> Iterator[tuple[bytes, bytes]]:
     """Yield the headers that were passed only as URL parameters."""
     sent = {name for name, _ in scope["headers"]}
-    # Latin-1 keeps every byte; given bytes, older Pythons accept only ASCII.
-    query = scope["query_string"].decode("latin-1")
-    for parameter, value in parse_qsl(query, encoding="latin-1"):
+    for parameter, value in parse_qsl(scope["query_string"]):
         name = _FROM_URL.get(parameter)
         if name is not None and name not in sent:
-            yield name, value.encode("latin-1")
+            yield name, value

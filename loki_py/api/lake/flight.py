@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain
-from typing import Annotated, Any, NamedTuple, TypeVar
+from typing import Annotated, Any, NamedTuple
 
 import grpc
 import msgspec
@@ -57,8 +57,6 @@ from loki_py.querier.service import Querier
 from loki_py.wire.flight_data import BatchReader, command_of, encode_data, ticket_of
 from loki_py.wire.label_text import check_count
 from loki_py.wire.push.arrow import FORMAT, decode_batch
-
-T = TypeVar("T")
 
 BATCHES_WAITING_MAX = 2
 """The maximum number of batches that an export has produced but not yet sent."""
@@ -288,7 +286,7 @@ class FlightService:
         )
         record.start_ns, record.end_ns = ticket.start, ticket.end
 
-        def send(batch: "pa.RecordBatch") -> None:
+        def send(batch: pa.RecordBatch) -> None:
             while not has_ended.is_set():
                 with contextlib.suppress(queue.Full):
                     return batches.put(batch, timeout=POLL_S)
@@ -322,7 +320,7 @@ class FlightService:
         finally:
             running.cancel()
 
-    def _on_loop(self, work: Coroutine[Any, Any, T]) -> T:
+    def _on_loop[T](self, work: Coroutine[Any, Any, T]) -> T:
         if self._is_stopping:
             work.close()
             raise NotReady("the server is stopping")
@@ -381,7 +379,7 @@ def _headers_of(rpc: Any) -> list[tuple[str, str]]:
     return [(name, value) for name, value in metadata if isinstance(value, str)]
 
 
-def _decoded(command: bytes, kind: type[T]) -> T:
+def _decoded[T](command: bytes, kind: type[T]) -> T:
     check_count(len(command), what="bytes", count_max=COMMAND_BYTES_MAX)
     try:
         return decoder_of(kind).decode(command)

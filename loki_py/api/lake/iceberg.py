@@ -8,7 +8,6 @@ to the tenant itself.
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from functools import wraps
-from typing import ParamSpec, TypeAlias
 
 import msgspec
 from fastapi import APIRouter
@@ -34,15 +33,14 @@ from loki_py.storage.inventory import tenants_in
 router = APIRouter(prefix="/iceberg/v1", route_class=LokiRoute)
 refusals = APIRouter(prefix="/iceberg/v1", route_class=ActionRoute)
 
-P = ParamSpec("P")
-_Route: TypeAlias = Callable[P, Awaitable[EncodedResponse]]
+type _Route[**P] = Callable[P, Awaitable[EncodedResponse]]
 
 
 class _Metadata(msgspec.Struct):
     location: str
 
 
-def _with_json_refusals(route: _Route[P]) -> _Route[P]:
+def _with_json_refusals[**P](route: _Route[P]) -> _Route[P]:
     """Report denied access in Iceberg's format, which engines can show."""
 
     @wraps(route)

@@ -7,7 +7,7 @@ success, which clients do not retry.
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Any, TypeAlias
+from typing import Any
 from urllib.parse import quote
 
 from loki_py.api.auth.audit import AuditedCall
@@ -67,7 +67,7 @@ class CallResponse:
     text: str = ""
 
 
-ReadMessage: TypeAlias = Callable[[str], Awaitable[bytes]]
+type ReadMessage = Callable[[str], Awaitable[bytes]]
 """Reads the request message of a call; the argument is the tenant."""
 
 

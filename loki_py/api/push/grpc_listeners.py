@@ -60,7 +60,7 @@ class GrpcListener:
     where: GrpcPort
     config: Config
     port: int = 0
-    _listener: "PushServer | None" = None
+    _listener: PushServer | None = None
     _starting: asyncio.Task[None] | None = None
     _error: str = ""
 
@@ -121,7 +121,7 @@ class GrpcListener:
         (_log.error if where.is_required else _log.warning)(message)
 
 
-def _import_server() -> type["PushServer"]:
+def _import_server() -> type[PushServer]:
     from loki_py.api.push.grpc_server import PushServer  # noqa: PLC0415
 
     return PushServer

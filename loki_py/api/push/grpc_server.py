@@ -12,7 +12,7 @@ import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import ExitStack
 from functools import partial
-from typing import Any, TypeAlias
+from typing import Any
 from urllib.parse import unquote
 
 import grpc
@@ -34,7 +34,7 @@ STATUS_KEY = "grpc-status-details-bin"
 PING_MS_MIN = 5_000
 FRAME_BYTES_MAX = 1 << 20
 
-Call: TypeAlias = Any
+type Call = Any
 _CODES = {code.value[0]: code for code in grpc.StatusCode}
 
 

@@ -8,7 +8,7 @@ this code, and so do calls over gRPC (`api.push.grpc_calls`).
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
@@ -76,11 +76,11 @@ class PushedBody(NamedTuple):
         return PushBody(self.body, decoder, arguments, caps, reservation)
 
 
-ReadPushed: TypeAlias = Callable[[BodyReservation], Awaitable[PushedBody]]
+type ReadPushed = Callable[[BodyReservation], Awaitable[PushedBody]]
 """Reads the body of one request and counts its bytes in the `BodyReservation`."""
 
 
-Submit: TypeAlias = Callable[
+type Submit = Callable[
     [str, PushedBody, BodyReservation, Origin], Awaitable[bytes | None]
 ]
 """Hands a tenant's body to the distributor; the result is the response's JSON, if any.

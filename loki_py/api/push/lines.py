@@ -105,7 +105,7 @@ class _LinesSubmit:
         reservation: BodyReservation,
         limits: Limits,
         now_ns: int,
-    ) -> "tuple[int, int, DecodedLines]":
+    ) -> tuple[int, int, DecodedLines]:
         """Return the number of lines, their size without line breaks, and the entries.
 
         The body is decompressed twice: to reserve its size, and then to decode it.

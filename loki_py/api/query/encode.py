@@ -234,7 +234,7 @@ def category_objects(
     keys = [*map(metadata.__getitem__, (used // width).tolist())]
     keys += map(parsed.__getitem__, (used % width).tolist())
     objects = _objects_of(keys)
-    return [*map(_category_object, objects, objects[len(used) :])], index
+    return [*map(_category_object, objects, objects[len(used) :], strict=False)], index
 
 
 def _category_object(metadata: bytes, parsed: bytes) -> bytes:

@@ -143,7 +143,7 @@ class _Body:
         self._pieces.close(self._task)
 
     async def _run(self, columns: Sequence[Column]) -> None:
-        def send(batch: "pa.RecordBatch") -> None:
+        def send(batch: pa.RecordBatch) -> None:
             self._pieces.put(self._format.rows(batch))
 
         await self._export.run(columns, send)

@@ -30,14 +30,14 @@ class Format(ABC):
     media_type: ClassVar[str]
     is_compressed: ClassVar[bool] = False
 
-    def __init__(self, schema: "pa.Schema") -> None:
+    def __init__(self, schema: pa.Schema) -> None:
         self._schema = schema
 
     def beginning(self) -> bytes:
         return b""
 
     @abstractmethod
-    def rows(self, batch: "pa.RecordBatch") -> bytes: ...
+    def rows(self, batch: pa.RecordBatch) -> bytes: ...
 
     def ending(self, warnings: Sequence[str]) -> bytes:  # noqa: ARG002
         return b""
@@ -54,7 +54,7 @@ class Arrow(Format):
     media_type = "application/vnd.apache.arrow.stream"
     is_compressed = True
 
-    def __init__(self, schema: "pa.Schema") -> None:
+    def __init__(self, schema: pa.Schema) -> None:
         super().__init__(schema)
         self._sink = io.BytesIO()
         self._writer = pa.ipc.new_stream(self._sink, schema, options=_ZSTD)
@@ -62,7 +62,7 @@ class Arrow(Format):
     def beginning(self) -> bytes:
         return self._empty_batch({})  # the writer puts the schema before it
 
-    def rows(self, batch: "pa.RecordBatch") -> bytes:
+    def rows(self, batch: pa.RecordBatch) -> bytes:
         self._writer.write_batch(batch)
         return self._written()
 
@@ -93,7 +93,7 @@ class Arrow(Format):
 class JsonLines(Format):
     media_type = "application/x-ndjson"
 
-    def rows(self, batch: "pa.RecordBatch") -> bytes:
+    def rows(self, batch: pa.RecordBatch) -> bytes:
         members = [
             _joined([f"{json.dumps(name)}:", _json_of(column)])
             for name, column in zip(self._schema.names, batch.columns, strict=True)
@@ -109,7 +109,7 @@ class Csv(Format):
     def beginning(self) -> bytes:
         return _csv_of([pa.array([name], TEXT_TYPE) for name in self._schema.names])
 
-    def rows(self, batch: "pa.RecordBatch") -> bytes:
+    def rows(self, batch: pa.RecordBatch) -> bytes:
         return _csv_of([*map(_text_of, batch.columns)])
 
 
@@ -118,7 +118,7 @@ class Text(Format):
 
     media_type = "text/plain; charset=utf-8"
 
-    def rows(self, batch: "pa.RecordBatch") -> bytes:
+    def rows(self, batch: pa.RecordBatch) -> bytes:
         texts = [_text_of(column).fill_null("") for column in batch.columns]
         return bytes(bytes_of(_joined([_joined(texts, "\t"), "\n"])))
 
@@ -131,7 +131,7 @@ FORMATS: Mapping[str, type[Format]] = {
 }
 
 
-def _csv_of(columns: "Sequence[pa.Array]") -> bytes:
+def _csv_of(columns: Sequence[pa.Array]) -> bytes:
     cell, out = pl.all(), io.BytesIO()
     is_formula = cell.str.contains(FORMULA) & ~cell.str.contains(NEGATIVE_NUMBER)
     cells = pl.DataFrame({str(at): column for at, column in enumerate(columns)})
@@ -142,7 +142,7 @@ def _csv_of(columns: "Sequence[pa.Array]") -> bytes:
     return out.getvalue()
 
 
-def _text_of(column: "pa.Array") -> "pa.LargeStringArray":
+def _text_of(column: pa.Array) -> pa.LargeStringArray:
     """Return times as RFC 3339, numbers as queries print them, and maps as JSON."""
     if column.type == TIME_TYPE:
         times = pl.Series(column).dt.strftime("%Y-%m-%dT%H:%M:%S%.9fZ")
@@ -152,7 +152,7 @@ def _text_of(column: "pa.Array") -> "pa.LargeStringArray":
     return column if column.type == TEXT_TYPE else _json_of(column)
 
 
-def _json_of(column: "pa.Array") -> "pa.LargeStringArray":
+def _json_of(column: pa.Array) -> pa.LargeStringArray:
     if pa.types.is_map(column.type):
         members = _joined([_json_of(column.keys), _json_of(column.items)], ":")
         lists = pa.LargeListArray.from_arrays(column.offsets.cast(pa.int64()), members)
@@ -167,8 +167,8 @@ def _json_of(column: "pa.Array") -> "pa.LargeStringArray":
 
 
 def _joined(
-    parts: "Sequence[pa.Array | str]", separator: str = ""
-) -> "pa.LargeStringArray":
+    parts: Sequence[pa.Array | str], separator: str = ""
+) -> pa.LargeStringArray:
     """Concatenate columns and constants, row by row."""
     given = (*parts, separator)
     typed = (pa.scalar(p, TEXT_TYPE) if isinstance(p, str) else p for p in given)

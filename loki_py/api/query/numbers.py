@@ -40,7 +40,7 @@ def strings_of(values: Floats) -> list[str]:
     return strings if at is None else np.array(strings, object)[at].tolist()
 
 
-def distinct_strings_of(values: Floats) -> "tuple[pa.StringArray, Indices | None]":
+def distinct_strings_of(values: Floats) -> tuple[pa.StringArray, Indices | None]:
     """Format each distinct value once; return the strings and each value's index.
 
     If few values repeat, return one string per value, and None instead of the indices.
@@ -57,7 +57,7 @@ def distinct_strings_of(values: Floats) -> "tuple[pa.StringArray, Indices | None
     return _strings(values), None
 
 
-def _strings(values: Floats) -> "pa.StringArray":
+def _strings(values: Floats) -> pa.StringArray:
     with np.errstate(invalid="ignore"):
         whole = bool(np.all((np.abs(values) < _EXACT_MAX) & (values == values.round())))
     if whole and not np.any(np.signbit(values) & (values == 0)):
@@ -114,7 +114,7 @@ def points_of(matrix: Matrix) -> list[memoryview]:
     return found
 
 
-def _coded(values: Floats) -> "tuple[Indices, pa.LargeStringArray]":
+def _coded(values: Floats) -> tuple[Indices, pa.LargeStringArray]:
     """Return an integer code for each value, and the strings that the codes refer to.
 
     If all values are non-negative integers, each value is its own code. Otherwise each

@@ -96,7 +96,7 @@ class HttpProtocol(HttpToolsProtocol):
         self.resume_writing()
         super().connection_lost(exc)
 
-    def data_received(self, data: bytes) -> None:
+    def data_received(self, data: bytes | memoryview) -> None:
         """Parse the data; keep the idle timeout running unless a request starts.
 
         Newlines between requests start no request, and neither does the rest of a body
@@ -185,7 +185,7 @@ class HttpProtocol(HttpToolsProtocol):
         """
         return True
 
-    def _feed(self, data: bytes) -> None:
+    def _feed(self, data: bytes | memoryview) -> None:
         """Parse received bytes.
 
         Raises: HttpParserError.
@@ -204,7 +204,7 @@ class HttpProtocol(HttpToolsProtocol):
             else:  # CONNECT
                 self._refuse(*_BAD_REQUEST)
 
-    def _feed_without_offer(self, rest: bytes) -> None:
+    def _feed_without_offer(self, rest: bytes | memoryview) -> None:
         """Parse a request again without its `Upgrade` header.
 
         Java's client and curl offer HTTP/2 with each first request, and send its

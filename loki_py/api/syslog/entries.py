@@ -63,9 +63,9 @@ class Entries(NamedTuple):
     batch: EntryBatch
     adjusted: dict[str, int]
     streams: Sequence[SyslogStream]
-    stamps: "pa.LargeStringArray"
+    stamps: pa.LargeStringArray
 
-    def slice(self, start: int, end: int) -> "Entries":
+    def slice(self, start: int, end: int) -> Entries:
         batch, stamps = self.batch.slice(start, end), self.stamps[start:end]
         return self._replace(batch=batch, stamps=stamps)
 

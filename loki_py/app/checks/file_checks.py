@@ -6,7 +6,7 @@ Their users keep the last valid contents, or fail much later. The status says it
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 from loki_py.api.auth.audit import AuditLog
 from loki_py.app.base import Base
@@ -15,7 +15,7 @@ from loki_py.config.ruler_schema import RulerConfig
 from loki_py.errors import ConfigInvalid
 from loki_py.ruler.receivers import webhook_target
 
-Check: TypeAlias = tuple[str, Callable[[], object]]
+type Check = tuple[str, Callable[[], object]]
 """The key of a setting, and a blocking call that fails if its files are unusable."""
 
 

@@ -7,7 +7,6 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
 from pathlib import Path
-from typing import TypeAlias
 
 from loki_py.app.base import Base
 from loki_py.app.checks.etcd_servers import EtcdProbe
@@ -47,7 +46,7 @@ TEXT_CHARS_MAX = 600
 LOSSES_MAX = 100
 """How many losses a process lists; further ones follow when these have ended."""
 
-Findings: TypeAlias = Iterator[tuple[Kind, str]]
+type Findings = Iterator[tuple[Kind, str]]
 """Kinds of problems, each with its cause; an empty cause means no problem."""
 
 

@@ -2,7 +2,7 @@
 
 import gc
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 
 from loki_py.app.memory import GC_THRESHOLDS, keep_freed_memory
 from loki_py.base.encoding.expansion import in_steps
@@ -12,7 +12,7 @@ from loki_py.base.system.child_process import call_back, serve
 if TYPE_CHECKING:
     from loki_py.wire.bodies import Decoder
 
-_Request: TypeAlias = "tuple[type[Decoder], memoryview, dict[str, Any]]"
+type _Request = "tuple[type[Decoder], memoryview, dict[str, Any]]"
 
 
 def _handler_of(_settings: None) -> Callable[[_Request], object]:

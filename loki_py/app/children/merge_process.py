@@ -3,7 +3,7 @@
 import os
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from loki_py.app.memory import keep_freed_memory
 from loki_py.base.system.child_process import serve
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from loki_py.compaction.workspace import Workspace
     from loki_py.config.schema import Config
 
-_Job: TypeAlias = tuple[Callable[..., object], Sequence[object], Mapping[str, object]]
+type _Job = tuple[Callable[..., object], Sequence[object], Mapping[str, object]]
 
 NICENESS = 10
 """The nice value of the merge process, high enough that a merge does not slow down
@@ -29,7 +29,7 @@ ENVIRONMENT = {
 }
 
 
-def _handler_of(settings: "tuple[Config, str]") -> Callable[[_Job], object]:
+def _handler_of(settings: tuple[Config, str]) -> Callable[[_Job], object]:
     # Import late: libraries read the variables of ENVIRONMENT when they are loaded.
     from loki_py.app.environment import SYSTEM  # noqa: PLC0415
     from loki_py.base.runtime.logs import configure_logs  # noqa: PLC0415
@@ -46,14 +46,14 @@ def _handler_of(settings: "tuple[Config, str]") -> Callable[[_Job], object]:
     return run
 
 
-def scratch_of(config: "Config", instance_id: str) -> Path:
+def scratch_of(config: Config, instance_id: str) -> Path:
     """Return a compactor's own scratch folder; compactors may share `path_prefix`."""
     return Path(config.common.path_prefix) / "compactor" / instance_id
 
 
 def workspace_of(
-    config: "Config", instance_id: str, environment: "Environment"
-) -> "Workspace":
+    config: Config, instance_id: str, environment: Environment
+) -> Workspace:
     """Open the configured object store and return a compaction workspace for it."""
     # Import late: libraries read the variables of ENVIRONMENT when they are loaded.
     from prometheus_client import CollectorRegistry  # noqa: PLC0415

@@ -61,7 +61,7 @@ class ChildProcess:
             return False
         return True
 
-    def connect(self, number: int, other: "ChildProcess", other_number: int) -> None:
+    def connect(self, number: int, other: ChildProcess, other_number: int) -> None:
         ours, theirs = socket.socketpair()
         with ours, theirs:
             if other.give(theirs, number):

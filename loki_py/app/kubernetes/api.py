@@ -2,15 +2,13 @@
 
 import os
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 import urllib3
 
 from loki_py.base.encoding.typed_json import decoder_of
+from loki_py.client.pools import tls_context
 from loki_py.cluster.transport.grpc_names import host_port
-
-T = TypeVar("T")
 
 HOST_VARIABLE = "KUBERNETES_SERVICE_HOST"
 
@@ -21,7 +19,7 @@ ERRORS = OSError, ValueError, urllib3.exceptions.HTTPError
 """What a request may raise."""
 
 
-def get(credentials: Path, path: str, kind: type[T]) -> T:
+def get[T](credentials: Path, path: str, kind: type[T]) -> T:
     found: T = decoder_of(kind).decode(request(credentials, "GET", path))
     return found
 
@@ -38,7 +36,8 @@ def request(credentials: Path, method: str, path: str, body: object = None) -> b
     )
     port = int(os.environ.get("KUBERNETES_SERVICE_PORT", "443"))
     path = path.replace("{namespace}", namespace)
-    with urllib3.PoolManager(ca_certs=str(credentials / "ca.crt")) as pool:
+    tls = tls_context(str(credentials / "ca.crt"))
+    with urllib3.PoolManager(ssl_context=tls) as pool:
         response = pool.request(
             method,
             f"https://{host_port(os.environ[HOST_VARIABLE], port)}{path}",

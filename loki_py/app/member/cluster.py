@@ -8,6 +8,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
+import msgspec
+
 from loki_py.app.base import Base
 from loki_py.app.kubernetes.scale import is_scaled_away
 from loki_py.app.member.membership import IngesterMembership
@@ -44,7 +46,6 @@ from loki_py.querier.exec.shards import QueryShards
 from loki_py.querier.tail.replicated_feed import ReplicatedFeed
 from loki_py.ring.desc import InstanceDesc
 from loki_py.ring.kv.compaction import KvCompaction
-from loki_py.wire.messages import Header
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,7 +100,7 @@ class Cluster:
         compactors = self.rings.compactors.watcher.ring.instances.values()
         return all(LEDGERS in each.reads for each in compactors)
 
-    def ask(
+    def ask[Header: msgspec.Struct](
         self,
         ingester: InstanceDesc,
         method: str,

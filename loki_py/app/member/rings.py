@@ -3,7 +3,7 @@
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 from importlib.metadata import version as version_of
-from typing import Never, TypeVar
+from typing import Never
 
 from loki_py.app.base import Base
 from loki_py.app.member.membership import CompactorRing, Member, RulerRing
@@ -19,8 +19,6 @@ from loki_py.ring.identity import OwnIdentity
 from loki_py.ring.kv.abc import KvStore
 from loki_py.ring.settings import OwnInstance, RingSettings
 from loki_py.ring.watcher import KeyWatcher, RingWatcher
-
-M = TypeVar("M", bound=Member)
 
 PROCESS_ID_CHARS = 12
 """This many characters at the end of a ULID are 60 random bits."""
@@ -93,7 +91,7 @@ def rings_of(base: Base) -> ProcessRings:
     ingesters = HolderRing(kv, settings, clock=clock)
     heartbeats.add_watcher(ingesters)
 
-    def member(kind: type[M], name: str, instance: OwnInstance) -> M:
+    def member[M: Member](kind: type[M], name: str, instance: OwnInstance) -> M:
         return kind.of(config, name, instance, identity, heartbeats, clock)
 
     listed = replace(own, tokens_count=0)

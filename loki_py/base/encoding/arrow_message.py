@@ -16,13 +16,13 @@ class _Sink(list[Buffer]):
     write = list.append
 
 
-def message_of(rows: "pa.RecordBatch") -> list[Buffer]:
+def message_of(rows: pa.RecordBatch) -> list[Buffer]:
     """Return the bytes of `rows.serialize()` in one or several buffers."""
     is_small = rows.get_total_buffer_size() <= COPIED_BYTES_MAX
     return [rows.serialize()] if is_small else buffers_of(rows)
 
 
-def buffers_of(rows: "pa.RecordBatch") -> list[Buffer]:
+def buffers_of(rows: pa.RecordBatch) -> list[Buffer]:
     """Return the bytes of `rows.serialize()` as buffers, without copying columns."""
     sink = _Sink()
     with pa.ipc.new_stream(sink, rows.schema, options=_OPTIONS) as writer:

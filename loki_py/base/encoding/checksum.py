@@ -1,12 +1,12 @@
 """CRC-32C (Castagnoli) of any buffer."""
 
 from collections.abc import Iterable
-from typing import Any, TypeAlias
+from typing import Any
 
 import pyarrow as pa
 from crc32c import crc32c as _extended
 
-Buffer: TypeAlias = Any
+type Buffer = Any
 """bytes, a pyarrow Buffer, or any other object with the buffer protocol."""
 
 

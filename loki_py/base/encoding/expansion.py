@@ -3,7 +3,6 @@
 import sys
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TypeAlias
 
 from loki_py.errors import BodyTooLarge
 
@@ -18,7 +17,7 @@ ENTRY_BYTES = 96
 LABEL_SET_BYTES = 1_536
 """The memory that a new stream of a push takes, apart from its labels."""
 
-Reserve: TypeAlias = Callable[[int], None]
+type Reserve = Callable[[int], None]
 """Is called with a number of bytes before they are allocated; raises to refuse them."""
 
 

@@ -31,7 +31,7 @@ _CHECK = struct.Struct("<I8s")
 _FOOTER_END = struct.Struct("<I4s")
 
 
-def with_check(parquet: "pa.Buffer", *, magic: bytes, what: str) -> bytes:
+def with_check(parquet: pa.Buffer, *, magic: bytes, what: str) -> bytes:
     """Return the Parquet file with a checksum inserted before its footer.
 
     `magic` marks the kind of file; `what` names the file in error messages.
@@ -42,7 +42,7 @@ def with_check(parquet: "pa.Buffer", *, magic: bytes, what: str) -> bytes:
     return b"".join([head, _CHECK.pack(crc, magic), footer])
 
 
-def verify(buffer: "pa.Buffer", *, magic: bytes, what: str) -> None:
+def verify(buffer: pa.Buffer, *, magic: bytes, what: str) -> None:
     """Check the checksum of a file that `with_check` made.
 
     Raises: TruncatedData, BadMagic, BadChecksum.
@@ -59,7 +59,7 @@ def verify(buffer: "pa.Buffer", *, magic: bytes, what: str) -> None:
         raise BadChecksum(f"{what} has checksum {found:08x}, not {crc:08x}")
 
 
-def _footer_start(buffer: "pa.Buffer", what: str) -> int:
+def _footer_start(buffer: pa.Buffer, what: str) -> int:
     end = len(buffer) - _FOOTER_END.size
     if end < len(PARQUET_MAGIC):
         raise TruncatedData(f"{what} is only {len(buffer)} bytes")

@@ -6,7 +6,6 @@ buffer. Rows of a file can thus be selected without copying their lines.
 """
 
 from collections.abc import Sequence
-from typing import TypeAlias
 
 import numpy as np
 import numpy.typing as npt
@@ -18,39 +17,39 @@ INLINE_BYTES = 12
 ROOT_BYTES_MAX = 2**31 - 1
 """The largest buffer that views can point into, since an offset has 31 bits."""
 
-Views: TypeAlias = npt.NDArray[np.uint32]
-Rows: TypeAlias = npt.NDArray[np.int64]
+type Views = npt.NDArray[np.uint32]
+type Rows = npt.NDArray[np.int64]
 
 _VIEWS = pa.string_view()
 _VIEW_WORDS = 4
 _ONE_BUFFER = 3
 
 
-def is_viewed(values: "pa.Array") -> bool:
+def is_viewed(values: pa.Array) -> bool:
     return isinstance(values, pa.StringViewArray)
 
 
-def as_views(values: "pa.LargeStringArray") -> "pa.StringViewArray":
+def as_views(values: pa.LargeStringArray) -> pa.StringViewArray:
     return values.cast(_VIEWS)
 
 
-def views_of(values: "pa.StringViewArray") -> Views:
+def views_of(values: pa.StringViewArray) -> Views:
     """Return the views of a column, uint32[n, 4], without copying."""
     views: Views = np.frombuffer(values.buffers()[1], "<u4").reshape(-1, _VIEW_WORDS)
     return views[values.offset : values.offset + len(values)]
 
 
-def lengths_of(values: "pa.StringViewArray") -> Rows:
+def lengths_of(values: pa.StringViewArray) -> Rows:
     """Return the byte length of each string in a column without nulls, int64[n]."""
     return views_of(values)[:, 0].astype(np.int64)
 
 
-def viewed(views: Views, root: "pa.Buffer") -> "pa.StringViewArray":
+def viewed(views: Views, root: pa.Buffer) -> pa.StringViewArray:
     """Build a string column from views that all point into the buffer `root`."""
     return pa.Array.from_buffers(_VIEWS, len(views), [None, pa.py_buffer(views), root])
 
 
-def root_of(values: "pa.StringViewArray") -> "pa.Buffer | None":
+def root_of(values: pa.StringViewArray) -> pa.Buffer | None:
     """Return the column's only data buffer; None if it has 0 or several, or nulls."""
     buffers = values.buffers()
     return (
@@ -58,7 +57,7 @@ def root_of(values: "pa.StringViewArray") -> "pa.Buffer | None":
     )
 
 
-def viewed_in(root: "pa.Buffer", start: Rows, length: Rows) -> "pa.StringViewArray":
+def viewed_in(root: pa.Buffer, start: Rows, length: Rows) -> pa.StringViewArray:
     """Return the column of the strings `root[start:start + length]`.
 
     Args:
@@ -86,7 +85,7 @@ def viewed_in(root: "pa.Buffer", start: Rows, length: Rows) -> "pa.StringViewArr
     return viewed(views, root)
 
 
-def taken(values: "pa.StringViewArray", rows: Rows) -> "pa.StringViewArray":
+def taken(values: pa.StringViewArray, rows: Rows) -> pa.StringViewArray:
     """Return the given rows of a column without nulls; strings are not copied."""
     views = views_of(values).take(rows, axis=0)
     return pa.Array.from_buffers(
@@ -96,7 +95,7 @@ def taken(values: "pa.StringViewArray", rows: Rows) -> "pa.StringViewArray":
     )
 
 
-def joined(columns: "Sequence[pa.Array]") -> "pa.Array":
+def joined(columns: Sequence[pa.Array]) -> pa.Array:
     """Concatenate columns; the result has views only if all of them do.
 
     If all columns share one data buffer, the result lists it only once.

@@ -5,16 +5,15 @@ the same time, the process crashes with a segmentation fault.
 """
 
 from threading import Lock
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
-_Kind = TypeVar("_Kind")
 _lock = Lock()
-_decoders: "dict[type, msgspec.json.Decoder[Any]]" = {}
+_decoders: dict[type, msgspec.json.Decoder[Any]] = {}
 
 
-def decoder_of(kind: type[_Kind]) -> "msgspec.json.Decoder[_Kind]":
+def decoder_of[Kind, K](kind: type[K]) -> msgspec.json.Decoder[K]:
     """Return a JSON decoder for the type; any thread may use the decoder."""
     with _lock:
         decoder = _decoders.get(kind)
@@ -23,7 +22,7 @@ def decoder_of(kind: type[_Kind]) -> "msgspec.json.Decoder[_Kind]":
         return decoder
 
 
-def unpacked(data: bytes, kind: type[_Kind]) -> _Kind:
+def unpacked[Kind, K](data: bytes, kind: type[K]) -> K:
     """Decode MessagePack.
 
     Raises: msgspec.DecodeError.
@@ -32,7 +31,7 @@ def unpacked(data: bytes, kind: type[_Kind]) -> _Kind:
     return msgspec.msgpack.decode(data, type=kind)
 
 
-def coerced(text: bytes, kind: type[_Kind]) -> _Kind:
+def coerced[Kind, K](text: bytes, kind: type[K]) -> K:
     """Decode JSON, accepting strings in place of numbers.
 
     Raises: msgspec.DecodeError.
@@ -41,7 +40,7 @@ def coerced(text: bytes, kind: type[_Kind]) -> _Kind:
     return msgspec.json.decode(text, type=kind, strict=False)
 
 
-def converted(value: object, kind: type[_Kind]) -> _Kind:
+def converted[Kind, K](value: object, kind: type[K]) -> K:
     """Convert an object to the type by reading its attributes.
 
     Raises: msgspec.ValidationError.

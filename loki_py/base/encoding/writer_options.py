@@ -18,7 +18,7 @@ PARQUET_OPTIONS = {
 }
 
 
-def ipc_options(compression: str | None = None) -> "pa.ipc.IpcWriteOptions":
+def ipc_options(compression: str | None = None) -> pa.ipc.IpcWriteOptions:
     return pa.ipc.IpcWriteOptions(
         metadata_version=pa.ipc.MetadataVersion.V5,
         use_legacy_format=False,

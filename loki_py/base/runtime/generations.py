@@ -3,16 +3,12 @@
 import sys
 import time
 from collections.abc import Callable, Hashable, Iterable
-from typing import Generic, TypeVar
-
-K = TypeVar("K", bound=Hashable)
-V = TypeVar("V")
 
 GENERATION_S = 300
 """The maximum age of a cache generation, so that keys no longer in use expire."""
 
 
-class GenerationCache(Generic[K, V]):
+class GenerationCache[K: Hashable, V]:
     """A cache made of two dictionaries: a young generation and an old one.
 
     A hit in the young generation costs a single dictionary lookup. A value that is

@@ -2,17 +2,15 @@
 
 import asyncio
 import threading
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from loki_py.errors import ClientGone
-
-T = TypeVar("T")
 
 WAITING_MAX = 2
 """The maximum number of items that were put, but not yet taken."""
 
 
-class Handover(Generic[T]):
+class Handover[T]:
     """Only `put` is called on the thread, and only by one at a time."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -29,7 +27,7 @@ class Handover(Generic[T]):
             raise ClientGone("nobody reads the result any more")
         self._loop.call_soon_threadsafe(self._items.put_nowait, item)
 
-    async def get(self, producer: "asyncio.Task[Any]") -> T | None:
+    async def get(self, producer: asyncio.Task[Any]) -> T | None:
         """Return the next item; None after the last.
 
         Args:
@@ -50,7 +48,7 @@ class Handover(Generic[T]):
         self._room.release()
         return self._items.get_nowait()
 
-    def close(self, producer: "asyncio.Task[Any]") -> None:
+    def close(self, producer: asyncio.Task[Any]) -> None:
         """Stop the producer, and drop its error: nobody is left to be told."""
         self._is_closed = True
         self._room.release()

@@ -9,13 +9,9 @@ from collections.abc import AsyncIterator, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import ParamSpec, TypeVar
 
 from loki_py.base.runtime.scheduler import POOL_NICENESS
 from loki_py.base.system.linux import lower_thread_priority
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 SMALL_JOBS_MAX = 16
 """How many small jobs run at once."""
@@ -51,7 +47,9 @@ class Lanes:
                 # Let the next job take over the threads, or else end them.
                 asyncio.get_running_loop().call_soon(self._end_idle_threads)
 
-    async def call(self, work: Callable[P, T], *args: P.args, **options: P.kwargs) -> T:
+    async def call[**P, T](
+        self, work: Callable[P, T], *args: P.args, **options: P.kwargs
+    ) -> T:
         """Do a blocking step of an admitted job."""
         if self._threads is None:
             self._threads = ThreadPoolExecutor(

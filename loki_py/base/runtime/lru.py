@@ -5,14 +5,11 @@ import threading
 import time
 from collections import OrderedDict
 from collections.abc import Callable, Hashable
-from typing import Generic, TypeVar
 
 from loki_py.base.runtime.caches import CACHES
 
-T = TypeVar("T")
 
-
-class Lru(Generic[T]):
+class Lru[T]:
     """A thread-safe LRU cache; each value has a size, in the unit of `size_max`.
 
     Args:

@@ -73,7 +73,7 @@ class TenantSeries:
         self._series = Lru[_Series](TENANTS_MAX)
         self._lock = threading.Lock()
 
-    def counters(self, texts: Mapping[str, str], *labels: str) -> "TenantCounters":
+    def counters(self, texts: Mapping[str, str], *labels: str) -> TenantCounters:
         """Register counters that grow together; `texts` has their help by name."""
         counters = TenantCounters(self, texts, labels)
         self._registry.register(counters)
@@ -81,7 +81,7 @@ class TenantSeries:
 
     def add(
         self,
-        counters: "TenantCounters",
+        counters: TenantCounters,
         tenant: str,
         labels: tuple[str, ...],
         amounts: Sequence[float],
@@ -98,8 +98,8 @@ class TenantSeries:
                 counts[position] += amount
 
     def of(
-        self, counters: "TenantCounters"
-    ) -> list[tuple[tuple[str, ...], "array[float]"]]:
+        self, counters: TenantCounters
+    ) -> list[tuple[tuple[str, ...], array[float]]]:
         with self._lock:
             return [
                 (labels, counts)

@@ -6,11 +6,9 @@ limits and tokens, and a new worker starts even while a file is broken.
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from loki_py.base.runtime.reloading import Contents
-
-T = TypeVar("T")
 
 
 class Reloaded(Protocol):
@@ -33,7 +31,7 @@ class Mirror:
     _getters: dict[str, Callable[[], object]] = field(default_factory=dict)
     _setters: dict[str, Callable[[Any], None]] = field(default_factory=dict)
 
-    def add(
+    def add[T](
         self, name: str, get: Callable[[], T], use: Callable[[T], None] | None = None
     ) -> None:
         """Add a value; in a worker, `use` is called if it differs from ours."""

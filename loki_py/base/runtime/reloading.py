@@ -7,7 +7,6 @@ import traceback
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TypeAlias
 
 from prometheus_client import CollectorRegistry
 
@@ -26,7 +25,7 @@ fills it when the command has its result."""
 
 SETTLE_ATTEMPTS_MAX = 5
 
-Contents: TypeAlias = tuple[bytes, ...]
+type Contents = tuple[bytes, ...]
 
 _log = logger_of("reloading")
 

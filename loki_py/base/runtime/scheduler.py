@@ -22,7 +22,7 @@ from contextlib import asynccontextmanager, suppress
 from contextvars import Token, copy_context
 from dataclasses import dataclass, field
 from operator import attrgetter
-from typing import Any, Generic, NamedTuple, ParamSpec, Self, TypeAlias, TypeVar
+from typing import Any, NamedTuple, Self
 
 from loki_py.base.runtime.checkpoints import Preemptible, current_job
 from loki_py.base.runtime.threads import ThreadPool
@@ -30,9 +30,6 @@ from loki_py.base.runtime.tracebacks import drop_expected_tracebacks
 from loki_py.base.system.linux import lower_thread_priority
 from loki_py.base.system.resources import usable_cores
 from loki_py.errors import ClientGone, LimitExceeded, NotReady
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 HELD_PER_FREE = 3
 
@@ -107,7 +104,7 @@ class Quota:
         return held
 
 
-NewQuota: TypeAlias = Callable[..., Quota]
+type NewQuota = Callable[..., Quota]
 """Takes the arguments of `Quota`; the result may be shared with other processes."""
 
 
@@ -120,7 +117,7 @@ class Quotas(NamedTuple):
     responses: NewQuota = Quota
 
 
-class FairQueue(Generic[T]):
+class FairQueue[T]:
     """Items of many tenants, handed out round robin within a quota. Not thread-safe."""
 
     def __init__(self, quota: Quota, *, outstanding_max: int = 0) -> None:
@@ -236,11 +233,11 @@ class Scheduler:
         self._decayed_s = now_s()
         self._thread = threading.local()
 
-    def start(self, job: "Job") -> None:
+    def start(self, job: Job) -> None:
         with self._lock:
             self._priority_until_s[job] = self.now_s() + PRIORITY_S
 
-    def finish(self, job: "Job") -> None:
+    def finish(self, job: Job) -> None:
         with self._lock:
             if self._priority_until_s.pop(job, None) is not None:
                 self.changed.notify_all()
@@ -276,7 +273,7 @@ class Scheduler:
 
         self.pause(PAUSE_S_MAX, is_lighter)
 
-    def pause(self, seconds_max: float, goes_first: "Callable[[Job], bool]") -> None:
+    def pause(self, seconds_max: float, goes_first: Callable[[Job], bool]) -> None:
         """Wait while a young request satisfies `goes_first`, at most `seconds_max`."""
         with self._lock:
             end_s = self.now_s() + seconds_max
@@ -307,7 +304,7 @@ class Job:
     scheduler: Scheduler = SCHEDULER
     is_over: bool = False
     on_end: list[Callable[[], None]] = field(default_factory=list)
-    _outer: "Token[Preemptible | None] | None" = field(default=None, init=False)
+    _outer: Token[Preemptible | None] | None = field(default=None, init=False)
 
     def __enter__(self) -> Self:
         self._outer = current_job.set(self)
@@ -350,7 +347,7 @@ class BackgroundJob:
         self._credit_s = PRIORITY_S
         self._resumed_s = scheduler.now_s()
 
-    def run(self, work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+    def run[**P, T](self, work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         """Do the work on this thread."""
         context = copy_context()
         context.run(current_job.set, self)
@@ -484,9 +481,9 @@ class _TenantExecutor(Executor):
     tenant: str
     is_urgent: bool
 
-    def submit(
+    def submit[**P, T](
         self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs
-    ) -> "Future[T]":
+    ) -> Future[T]:
         future: Future[Any] = Future()
         context = copy_context()
 
@@ -519,9 +516,9 @@ class LoopExecutor(ThreadPoolExecutor):
         )
         self._tenants = pool
 
-    def submit(
+    def submit[**P, T](
         self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs
-    ) -> "Future[T]":
+    ) -> Future[T]:
         job = current_job.get()
         if job is None or not job.tenant:
             return super().submit(fn, *args, **kwargs)

@@ -2,14 +2,11 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Generic, TypeVar
 
 from loki_py.base.runtime.tasks import report_failure
 
-T = TypeVar("T")
 
-
-class SharedCall(Generic[T]):
+class SharedCall[T]:
     """At most one call runs, and at most one waits for it. Used on one event loop.
 
     Args:

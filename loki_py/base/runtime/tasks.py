@@ -12,11 +12,9 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import contextmanager
-from typing import Any, ClassVar, NamedTuple, TypeVar
+from typing import Any, ClassVar, NamedTuple
 
 from loki_py.base.runtime.tracebacks import drop_tracebacks
-
-T = TypeVar("T")
 
 BACKOFF_S_MIN = 0.1
 BACKOFF_S_MAX = 2.0
@@ -108,7 +106,7 @@ async def _restarting(
         began_s = clock()
         try:
             await run()
-        except (GeneratorExit, KeyboardInterrupt, SystemExit):
+        except GeneratorExit, KeyboardInterrupt, SystemExit:
             raise
         except _Unrecoverable as error:
             report_failure(name, error.__cause__ or error, is_fatal=True)
@@ -142,7 +140,7 @@ def backoff_s(
     return random.uniform(longest / 2, longest)  # noqa: S311  # no secret
 
 
-async def end_task(task: "asyncio.Task[Any] | None") -> None:
+async def end_task(task: asyncio.Task[Any] | None) -> None:
     """Cancel a task, and wait until it has ended; do nothing for None.
 
     Raises: the task's exception, if it failed.
@@ -155,13 +153,13 @@ async def end_task(task: "asyncio.Task[Any] | None") -> None:
         task.result()
 
 
-def abandon_task(task: "asyncio.Task[Any]") -> None:
+def abandon_task(task: asyncio.Task[Any]) -> None:
     """Cancel a task that nobody will await, and free its frames when it has ended."""
     task.cancel()
     task.add_done_callback(_drop_cancellation)
 
 
-def _drop_cancellation(task: "asyncio.Task[Any]") -> None:
+def _drop_cancellation(task: asyncio.Task[Any]) -> None:
     if task.cancelled():
         try:
             task.result()
@@ -169,7 +167,7 @@ def _drop_cancellation(task: "asyncio.Task[Any]") -> None:
             drop_tracebacks(error)
 
 
-def settle(future: "asyncio.Future[T]", outcome: T | BaseException) -> None:
+def settle[T](future: asyncio.Future[T], outcome: T | BaseException) -> None:
     """Give a future its result or its exception, unless it was cancelled."""
     if future.cancelled():
         return
@@ -215,7 +213,7 @@ class TaskService(ABC):
     async def _run(self) -> None: ...
 
 
-async def in_own_thread(function: Callable[[], T], *, name: str) -> T:
+async def in_own_thread[T](function: Callable[[], T], *, name: str) -> T:
     """Call a function that may block for long, on a daemon thread.
 
     If the caller is cancelled, the thread keeps running but does not delay the exit.
@@ -233,7 +231,7 @@ async def in_own_thread(function: Callable[[], T], *, name: str) -> T:
     return await asyncio.wrap_future(done)
 
 
-async def all_of(calls: Sequence[Coroutine[Any, Any, T]]) -> list[T]:
+async def all_of[T](calls: Sequence[Coroutine[Any, Any, T]]) -> list[T]:
     """Await all calls; the first that fails cancels the others."""
     if len(calls) == 1:
         return [await calls[0]]

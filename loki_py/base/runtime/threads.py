@@ -5,12 +5,9 @@ import time
 from collections.abc import Callable
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from functools import partial
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from loki_py.base.system.linux import lower_thread_priority
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 THREADS_AGE_S_MAX = 300
 """After this time, a pool ends its threads when it is idle, and starts new ones.
@@ -33,7 +30,7 @@ class ThreadPool(Executor):
         self._is_closed = False
         self._lock = threading.Lock()
 
-    def submit(
+    def submit[**P, T](
         self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs
     ) -> Future[T]:
         with self._lock:

@@ -127,7 +127,7 @@ class ChildProcess:
             _write(pipes.writing, request)
             while isinstance(response := _read(pipes.reading), _Callback):
                 _write(pipes.writing, _outcome_of(callback, response.argument))
-        except (OSError, EOFError, ValueError):  # ValueError: pipes closed by `stop`
+        except OSError, EOFError, ValueError:  # ValueError: pipes closed by `stop`
             child.kill()
             raise ChildLost(f"the process {self._command[-1]} ended") from None
         finally:
@@ -177,7 +177,7 @@ def serve(handler_of: Callable[[Any], Callable[[Any], object]]) -> None:
     except EOFError:  # the parent has ended
         os._exit(0)
     fds = [*map(int, sys.argv[1:])]
-    for pipes in map(_opened, fds[::2], fds[1::2]):
+    for pipes in map(_opened, fds[::2], fds[1::2], strict=True):
         threading.Thread(target=_respond, args=(pipes, handle), daemon=True).start()
     _respond(first, handle)
 
@@ -189,7 +189,7 @@ def _respond(pipes: _Pipes, handle: Callable[[Any], object]) -> None:
         while True:
             # Use no variables, so that request and response are freed before waiting.
             _write(pipes.writing, _outcome_of(handle, _read(pipes.reading)))
-    except (EOFError, BrokenPipeError):  # the parent has ended
+    except EOFError, BrokenPipeError:  # the parent has ended
         os._exit(0)
     except BaseException:  # noqa: BLE001  # otherwise the call would wait for ever
         traceback.print_exc()

@@ -74,7 +74,7 @@ def is_cached(descriptor: int, offset: int) -> bool:
         return False
     try:
         return os.preadv(descriptor, [bytearray(1)], offset, os.RWF_NOWAIT) == 1
-    except (OSError, NotImplementedError):  # not cached, or the system cannot tell
+    except OSError, NotImplementedError:  # not cached, or the system cannot tell
         return False
 
 
@@ -119,7 +119,7 @@ def dropped_datagrams(bound: socket.socket) -> int:
     try:
         found = bound.getsockopt(socket.SOL_SOCKET, _SO_MEMINFO, _MEMINFO_DROPS.size)
         return int(_MEMINFO_DROPS.unpack(found)[0])
-    except (OSError, struct.error):
+    except OSError, struct.error:
         return 0
 
 

@@ -69,7 +69,7 @@ class MappedFile:
         unmap = weakref.finalize(self, _libc.munmap, address, self.size_bytes)
         unmap.atexit = False  # threads may still read
 
-    def buffer(self) -> "pa.Buffer":
+    def buffer(self) -> pa.Buffer:
         """Return the whole file as a buffer; not cached, to avoid a reference cycle."""
         return pa.foreign_buffer(self._address, self.size_bytes, self)
 

@@ -161,7 +161,7 @@ class BlockFileHeader:
 
 
 @lru_cache(maxsize=SCHEMAS_CACHED_MAX)
-def metadata_schema(names: tuple[str, ...], *, has_rest: bool) -> "pa.Schema":
+def metadata_schema(names: tuple[str, ...], *, has_rest: bool) -> pa.Schema:
     """Return the schema of a METADATA section that has these metadata names."""
     fields = [pa.field(METADATA_PREFIX + name, pa.large_string()) for name in names]
     return pa.schema([*fields, REST_FIELD] if has_rest else fields)
@@ -184,7 +184,7 @@ def encode_header(header: BlockFileHeader) -> tuple[bytes, int]:
     return joined, crc32c(payload)
 
 
-def decode_header(buffer: "pa.Buffer") -> tuple[BlockFileHeader, int]:
+def decode_header(buffer: pa.Buffer) -> tuple[BlockFileHeader, int]:
     """Return the header, and the seed of the frames after it.
 
     Raises:
@@ -217,7 +217,7 @@ def decode_header(buffer: "pa.Buffer") -> tuple[BlockFileHeader, int]:
     return header, crc32c(frame.payload)
 
 
-def version_of(buffer: "pa.Buffer") -> int:
+def version_of(buffer: pa.Buffer) -> int:
     """Return the version of a file whose header was decoded."""
     return Decbuf(buffer, len(MAGIC)).u32le()
 
@@ -228,7 +228,7 @@ def encode_trailer(*, footer_offset: int, footer_end: int) -> bytes:
     return checked + _TRAILER_END.pack(crc32c(checked), TRAILER_MAGIC)
 
 
-def decode_trailer(buffer: "pa.Buffer") -> int:
+def decode_trailer(buffer: pa.Buffer) -> int:
     """Return where the footer starts.
 
     Raises:
@@ -249,7 +249,7 @@ def decode_trailer(buffer: "pa.Buffer") -> int:
     return footer_offset
 
 
-def encode_footer(tables: "list[pa.RecordBatch]") -> list[Buffer]:
+def encode_footer(tables: list[pa.RecordBatch]) -> list[Buffer]:
     """Return the payload of the footer: tenants, series, blocks, runs."""
     buffers: list[Buffer] = []
     for table, schema in zip(tables, FOOTER_SCHEMAS, strict=True):
@@ -260,8 +260,8 @@ def encode_footer(tables: "list[pa.RecordBatch]") -> list[Buffer]:
 
 
 def decode_footer(
-    payload: "pa.Buffer", *, version: int = VERSION
-) -> "list[pa.RecordBatch]":
+    payload: pa.Buffer, *, version: int = VERSION
+) -> list[pa.RecordBatch]:
     """Return the footer's tables (tenants, series, blocks, runs) without copying.
 
     Raises:

@@ -38,10 +38,10 @@ class LineChecks:
     def of(
         cls,
         payload: Sequence[Buffer],
-        lines: "pa.LargeStringArray",
+        lines: pa.LargeStringArray,
         row_first: _Ints,
         rows: _Ints,
-    ) -> "LineChecks":
+    ) -> LineChecks:
         """Return the checksums of a section; small runs get none.
 
         Args:
@@ -67,8 +67,8 @@ class LineChecks:
         return self.head_bytes > 0 and cost < of_bytes
 
     def lines_of(
-        self, payload: "pa.Buffer", row_first: _Ints, rows: _Ints
-    ) -> "pa.LargeStringArray":
+        self, payload: pa.Buffer, row_first: _Ints, rows: _Ints
+    ) -> pa.LargeStringArray:
         """Return all lines of a block; only the given runs are verified and safe.
 
         Raises: BadChecksum.
@@ -90,7 +90,7 @@ class LineChecks:
         return lines
 
 
-def _crcs_of(lines: "pa.LargeStringArray", row_first: _Ints, rows: _Ints) -> _Crcs:
+def _crcs_of(lines: pa.LargeStringArray, row_first: _Ints, rows: _Ints) -> _Crcs:
     data = lines.buffers()[2]
     offsets = offsets_of(lines)
     start = offsets[row_first]

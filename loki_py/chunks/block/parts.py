@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import pairwise
-from typing import Any, Literal, NamedTuple, TypeAlias
+from typing import Any, Literal, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -17,7 +17,7 @@ import numpy.typing as npt
 from loki_py.model.batch import Rows
 from loki_py.scan.fragments import cache_key_of, key_part_of
 
-Runs: TypeAlias = Mapping[str, npt.NDArray[Any]]
+type Runs = Mapping[str, npt.NDArray[Any]]
 """The columns of `blocks.RUNS_SCHEMA`, and `run`, each run's number in its file."""
 
 
@@ -39,7 +39,7 @@ the rows are gathered individually, without first searching their lines for the 
 strings.
 """
 
-Spans: TypeAlias = list[tuple[int, slice]]
+type Spans = list[tuple[int, slice]]
 """Slices of adjacent rows in file order, each with its block number."""
 
 
@@ -87,11 +87,11 @@ class BlockPart:
         spans = zip(*(column.tolist() for column in columns), strict=True)
         return [(number, slice(a, b)) for number, a, b in spans if a < b]
 
-    def by_block(self) -> "Sequence[BlockPart]":
+    def by_block(self) -> Sequence[BlockPart]:
         times = {"start_ns": self.min_ns, "end_ns": self.max_ns + 1}
         return parts_of(self.tenant, self.runs, None, BY_BLOCK, **times)
 
-    def of_streams(self, wanted: npt.NDArray[np.bool_]) -> "BlockPart | None":
+    def of_streams(self, wanted: npt.NDArray[np.bool_]) -> BlockPart | None:
         """Return this part with only the wanted streams; None if no run remains.
 
         The time bounds stay the same.
@@ -101,7 +101,7 @@ class BlockPart:
             return self if len(rows) else None
         return self.of_runs(rows)
 
-    def of_runs(self, rows: Rows) -> "BlockPart":
+    def of_runs(self, rows: Rows) -> BlockPart:
         """Return the runs at some positions, which ascend and may repeat."""
         runs = some_of(self.runs, rows)
         ends = rows.searchsorted([own.stop for own in self.blocks.values()]).tolist()

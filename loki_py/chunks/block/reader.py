@@ -63,7 +63,7 @@ class BlockFile:
         file_bytes: size of the file.
     """
 
-    def __init__(self, buffer: "pa.Buffer", medium: Medium = _IN_MEMORY) -> None:
+    def __init__(self, buffer: pa.Buffer, medium: Medium = _IN_MEMORY) -> None:
         """Read header, footer and trailer of the file with these bytes.
 
         Raises:
@@ -115,7 +115,7 @@ class BlockFile:
         """Free the label sets that `streams` has cached."""
         self._streams.pop(tenant, None)
 
-    def series(self, tenant: str) -> "pa.RecordBatch":
+    def series(self, tenant: str) -> pa.RecordBatch:
         """Return the tenant's rows of the `series` table, without the tenant column."""
         mine = self._series[self._series_of(tenant)]
         return mine.select(mine.schema.names[1:])
@@ -132,7 +132,7 @@ class BlockFile:
             for names, values in zip(*columns, strict=True)
         ]
 
-    def has_streams_of(self, other: "BlockFile", tenant: str) -> bool:
+    def has_streams_of(self, other: BlockFile, tenant: str) -> bool:
         """Return whether both files list the same streams of a tenant, in order.
 
         Raises: CorruptData if one of the footers cannot be read any more.
@@ -322,6 +322,6 @@ class BlockFile:
         return slice(*self._series_starts[number : number + 2].tolist())
 
 
-def _derived_id(header_crc: int, footer: "pa.Buffer") -> str:
+def _derived_id(header_crc: int, footer: pa.Buffer) -> str:
     digest = hashlib.blake2b(footer, digest_size=16, salt=b"%08x" % header_crc)
     return digest.hexdigest()

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Sequence
 from itertools import pairwise
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
@@ -25,7 +25,7 @@ BISECTED_RUNS_MAX = 48
 SLICED_ROWS_MIN = 64
 """With shorter spans on average, gathering a column's rows costs less than slices."""
 
-_Portions: TypeAlias = list[tuple[int, Any]]
+type _Portions = list[tuple[int, Any]]
 """Rows in file order, as pairs of a block number and a slice or array of its rows."""
 
 
@@ -200,7 +200,7 @@ class BlockRows:
         hits: Hits | None,
         *,
         in_place: bool,
-    ) -> "pa.Array":
+    ) -> pa.Array:
         buffer = self._sections.buffer
         if not in_place or len(buffer) > ROOT_BYTES_MAX:
             return _taken(portions, lambda block: lines[block].column)
@@ -226,7 +226,7 @@ class BlockRows:
 
     def _metadata(
         self, portions: _Portions, names: Sequence[str], *, has_rest: bool
-    ) -> "tuple[dict[str, pa.LargeStringArray], pa.MapArray | None]":
+    ) -> tuple[dict[str, pa.LargeStringArray], pa.MapArray | None]:
         if not names and not has_rest:
             return {}, None
         directory = self._sections.directory
@@ -236,7 +236,7 @@ class BlockRows:
             if directory[block].metadata_offset
         }
 
-        def column(name: str, kind: "pa.DataType") -> "pa.Array":
+        def column(name: str, kind: pa.DataType) -> pa.Array:
             by_block = {
                 b: stored.get(b, {}).get(name) or pa.nulls(directory[b].rows, kind)
                 for b in dict(portions)
@@ -250,7 +250,7 @@ class BlockRows:
         )
 
 
-def _taken(portions: _Portions, column_of: Callable[[int], "pa.Array"]) -> "pa.Array":
+def _taken(portions: _Portions, column_of: Callable[[int], pa.Array]) -> pa.Array:
     """Concatenate the given rows of a column; a single slice is not copied."""
     parts = [
         column_of(block)[rows]

@@ -83,7 +83,7 @@ class Lines(NamedTuple):
         start: the position in the file that `offsets` are relative to.
     """
 
-    column: "pa.LargeStringArray"
+    column: pa.LargeStringArray
     offsets: Rows
     start: int
 
@@ -97,7 +97,7 @@ class Sections:
 
     def __init__(
         self,
-        buffer: "pa.Buffer",
+        buffer: pa.Buffer,
         medium: Medium,
         directory: Sequence[BlockEntry],
         *,
@@ -115,7 +115,7 @@ class Sections:
         times: Timestamps = self.section(FrameKind.TIMESTAMPS, block, state)
         return times
 
-    def metadata(self, block: int, state: Hashable) -> "dict[str, pa.Array]":
+    def metadata(self, block: int, state: Hashable) -> dict[str, pa.Array]:
         """Return the structured metadata columns, keyed by stored column name."""
         columns: dict[str, pa.Array] = self.section(FrameKind.METADATA, block, state)
         return columns
@@ -138,17 +138,18 @@ class Sections:
             entry.lines_head_bytes, entry.lines_head_crc, runs["lines_crc"]
         )
         line_bytes = int(runs["line_bytes"].sum())
+        whole: Lines | None = None
         if not checks.are_cheaper(
             len(checks.runs), line_bytes, of_bytes=entry.line_bytes
         ):
-            lines = self.section(FrameKind.LINES, block, state)
+            whole = self.section(FrameKind.LINES, block, state)
         elif self._partly_verified.get(offset) == state:
             # An earlier read verified only some runs. Now verify the whole section, so
             # that later reads need not. If that fails, our runs may still be intact.
             with suppress(CorruptData):
-                lines = self.section(FrameKind.LINES, block, state)
-        if lines is not None:
-            return lines
+                whole = self.section(FrameKind.LINES, block, state)
+        if whole is not None:
+            return whole
         self._partly_verified[offset] = state
         # Checking the last byte detects a truncation anywhere within the lines.
         self.medium.check(offset, FRAME_HEADER_BYTES + checks.head_bytes)
@@ -176,7 +177,7 @@ class Sections:
         verified_state, found = self._decoded.get(offset, (None, None))
         return found if verified_state == state else None
 
-    def _decode(self, kind: FrameKind, block: int, payload: "pa.Buffer") -> Any:
+    def _decode(self, kind: FrameKind, block: int, payload: pa.Buffer) -> Any:
         entry, read = self.directory[block], pa.ipc.read_record_batch
         if kind is FrameKind.LINES:
             return self._lines_of(read(payload, blocks.LINES_SCHEMA).column(0))
@@ -189,7 +190,7 @@ class Sections:
             raise CorruptData(f"block {block} has {len(times)} timestamps")
         return times
 
-    def _lines_of(self, column: "pa.LargeStringArray") -> Lines:
+    def _lines_of(self, column: pa.LargeStringArray) -> Lines:
         _, offsets, data = column.buffers()
         # If all lines are empty, `data` does not point into the file.
         address = data.address if data else offsets.address + offsets.size
@@ -200,7 +201,7 @@ class Sections:
         return length
 
 
-def payload_of(frame: ValidFrame, kind: FrameKind) -> "pa.Buffer":
+def payload_of(frame: ValidFrame, kind: FrameKind) -> pa.Buffer:
     """Return the frame's payload; raise BadMagic if the frame is of another kind."""
     if frame.kind != kind:
         raise BadMagic(

@@ -133,7 +133,7 @@ class _FooterBuilder:
         yield kind, payload
 
     def _record_line_checks(
-        self, payload: list[Buffer], lines: "pa.LargeStringArray"
+        self, payload: list[Buffer], lines: pa.LargeStringArray
     ) -> None:
         """Record the checksums of the lines of each run of the block added last."""
         block = len(self._blocks) - 1
@@ -164,7 +164,7 @@ class _FooterBuilder:
         )
 
     def _section(
-        self, kind: FrameKind, rows: "pa.RecordBatch"
+        self, kind: FrameKind, rows: pa.RecordBatch
     ) -> tuple[FrameKind, list[Buffer]]:
         payload = buffers_of(rows)
         self._blocks[-1][f"{kind.name.lower()}_offset"] = self.end
@@ -188,7 +188,7 @@ def _block_starts(batch: EntryBatch, block_bytes: int) -> list[int]:
 
 def _runs_of(
     batch: EntryBatch, stream_starts: _Ints, block_starts: _Ints, *, block_first: int
-) -> "pa.RecordBatch":
+) -> pa.RecordBatch:
     """Return the runs table: one row for each stream in each block."""
     # Both arrays are sorted, so a stable sort only merges them; `np.union1d` is slower.
     starts = np.sort(np.concatenate((stream_starts, block_starts)), kind="stable")

@@ -26,7 +26,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property, lru_cache
 from itertools import chain
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -82,9 +82,9 @@ _GRID_BYTES = 8
 _PARTITION_SHIFT = 26
 _PROBES = np.array([[0x85EBCA6B], [0xC2B2AE35]], np.uint32)
 
-Bytes: TypeAlias = npt.NDArray[np.uint8]
-Keys: TypeAlias = npt.NDArray[np.uint32]
-Mask: TypeAlias = npt.NDArray[np.bool_]
+type Bytes = npt.NDArray[np.uint8]
+type Keys = npt.NDArray[np.uint32]
+type Mask = npt.NDArray[np.bool_]
 
 
 class _AllOf(NamedTuple):
@@ -100,7 +100,7 @@ class _AllOf(NamedTuple):
     def __bool__(self) -> bool:
         return bool(self.keys or self.of_ids)
 
-    def limited(self, count_max: int) -> "_AllOf":
+    def limited(self, count_max: int) -> _AllOf:
         """Return keys that are in at most this many partitions."""
         of_ids = self.of_ids[:KEYS_PER_VALUE]
         return _AllOf(self.keys[: count_max - bool(of_ids)], of_ids)
@@ -159,11 +159,11 @@ def _metadata_keys(batch: EntryBatch) -> Keys:
 
 
 @lru_cache(maxsize=1024)
-def _name_column(name: str) -> "pa.LargeStringArray":
+def _name_column(name: str) -> pa.LargeStringArray:
     return pa.array([name], pa.large_string())
 
 
-def _value_keys(names: "pa.LargeStringArray", values: "pa.LargeStringArray") -> Keys:
+def _value_keys(names: pa.LargeStringArray, values: pa.LargeStringArray) -> Keys:
     """Return the keys of the non-empty metadata values.
 
     `names` has either one name per value, or a single name for all values.
@@ -228,7 +228,7 @@ class _LabelKeys:
     in_lines: _StringKeys | None
 
     @classmethod
-    def of(cls, needle: LabelNeedle, streams: StreamList) -> "_LabelKeys":
+    def of(cls, needle: LabelNeedle, streams: StreamList) -> _LabelKeys:
         name, value, parsed = needle
         codes, values = streams.coded(name)
         code = pc.index(values, value).as_py()
@@ -258,9 +258,7 @@ class BloomQuery:
     labels: Sequence[tuple[_LabelKeys, ...]]
 
     @classmethod
-    def of(
-        cls, prefilter: Prefilter, streams: Sequence[LabelSet]
-    ) -> "BloomQuery | None":
+    def of(cls, prefilter: Prefilter, streams: Sequence[LabelSet]) -> BloomQuery | None:
         """Return the query for selections of `streams`; None if filters cannot help."""
         lines = [tuple(map(_StringKeys, each.strings)) for each in prefilter.lines]
         lines = [texts for texts in lines if all(text.current for text in texts)]

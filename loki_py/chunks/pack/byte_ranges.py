@@ -3,16 +3,13 @@
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
-from typing import Generic, Protocol, TypeAlias, TypeVar
+from typing import Protocol
 
 import pyarrow as pa
 
 from loki_py.errors import Undecodable
 
-U = TypeVar("U")
-T_co = TypeVar("T_co", covariant=True)
-
-ByteRange: TypeAlias = tuple[int, int]
+type ByteRange = tuple[int, int]
 """(offset, length) in an object."""
 
 GAP_BYTES_MAX = 256 << 10
@@ -47,7 +44,7 @@ class Fetched(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class PackRead(Generic[T_co]):
+class PackRead[T]:
     """One step of reading a pack.
 
     Attributes:
@@ -56,13 +53,13 @@ class PackRead(Generic[T_co]):
     """
 
     ranges: Sequence[ByteRange]
-    decode: Callable[[Fetched], T_co]
+    decode: Callable[[Fetched], T]
 
     @property
     def size_bytes(self) -> int:
         return sum(length for _, length in self.ranges)
 
-    def then(self, function: Callable[[T_co], U]) -> "PackRead[U]":
+    def then[U](self, function: Callable[[T], U]) -> PackRead[U]:
         """Return the same read, with a function applied to its result."""
         return PackRead(self.ranges, lambda fetched: function(self.decode(fetched)))
 
@@ -91,7 +88,7 @@ class SparseFile:
         at = bisect_right(self._offsets, part[0]) - 1
         return at >= 0 and sum(part) <= self._offsets[at] + len(self.parts[at][1])
 
-    def joined(self, other: "SparseFile") -> "SparseFile":
+    def joined(self, other: SparseFile) -> SparseFile:
         """Return the ranges of both, except those that lie within another."""
         every = [*self.parts, *other.parts]
         kept: list[tuple[int, pa.Buffer]] = []

@@ -30,7 +30,7 @@ _SPACE: Terms = (b"\x01 ", 2, 0, False)
 """Search terms that match a space character, which most lines contain."""
 
 
-def check_decoding(data: "pa.Buffer", *, footer_bytes: int) -> None:
+def check_decoding(data: pa.Buffer, *, footer_bytes: int) -> None:
     """Decode the footer, the rows, the shapes and the rollups of a pack.
 
     Args:

@@ -76,7 +76,7 @@ class PackColumns:
         used = {name: each for name, each in columns if each.null_count < len(each)}
         return replace(batch, metadata=used)
 
-    def parquet_writer(self, sink: Any) -> "pq.ParquetWriter":
+    def parquet_writer(self, sink: Any) -> pq.ParquetWriter:
         coded = [name for name in self._schema.names if name not in _ENCODINGS]
         for name in ("labels", REST):
             coded += [f"{name}.key_value.key", f"{name}.key_value.value"]
@@ -95,7 +95,7 @@ class PackColumns:
             **PARQUET_OPTIONS,
         )
 
-    def table_of(self, parts: Sequence[EntryBatch]) -> "pa.Table":
+    def table_of(self, parts: Sequence[EntryBatch]) -> pa.Table:
         """Build a row group's table from normalized batches."""
         streams, counts = _runs_of(parts)
         run = np.repeat(np.arange(len(streams)), counts)
@@ -136,7 +136,7 @@ def _runs_of(parts: Sequence[EntryBatch]) -> tuple[list[LabelSet], Rows]:
     return streams, np.concatenate(counts)
 
 
-def _label_maps(streams: Sequence[LabelSet], counts: Rows) -> "pa.MapArray":
+def _label_maps(streams: Sequence[LabelSet], counts: Rows) -> pa.MapArray:
     """Return each row's labels, dictionary-encoded; `counts` are the run lengths."""
     pairs = [pair for labels in streams for pair in labels.pairs]
     sizes = np.array([len(labels.pairs) for labels in streams])
@@ -150,7 +150,7 @@ def _label_maps(streams: Sequence[LabelSet], counts: Rows) -> "pa.MapArray":
     return pa.MapArray.from_arrays(pa.array(starts, pa.int32()), names, values)
 
 
-def _coded(texts: Sequence[str | None], taken: Rows) -> "pa.DictionaryArray":
+def _coded(texts: Sequence[str | None], taken: Rows) -> pa.DictionaryArray:
     codes = pa.array(texts, pa.string()).dictionary_encode()
     if codes.null_count:
         return codes.take(pa.array(taken))

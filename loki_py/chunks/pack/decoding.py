@@ -89,15 +89,15 @@ class Decoded:
     """
 
     selections: Sequence[PackSelection]
-    table: Mapping[str, "pa.Array"]
+    table: Mapping[str, pa.Array]
     ends: Sequence[int]
     timestamp_ns: Timestamps
     rows: RowSelection
 
     @classmethod
     def of(
-        cls, selections: Sequence[PackSelection], table: Mapping[str, "pa.Array"]
-    ) -> "Decoded":
+        cls, selections: Sequence[PackSelection], table: Mapping[str, pa.Array]
+    ) -> Decoded:
         row_first, ends = [], [0]
         for each in selections:
             _, skipped = _sizes_and_skipped(each)
@@ -141,7 +141,7 @@ class Decoded:
             for each, (start, end) in zip(self.selections, spans, strict=True)
         ]
 
-    def column(self, name: str, kind: "pa.DataType" = _TEXT_TYPE) -> "pa.Array":
+    def column(self, name: str, kind: pa.DataType = _TEXT_TYPE) -> pa.Array:
         """Return the wanted rows of a column."""
         values = self.rows.of_column(self.table[name])
         return values if values.type == kind else values.cast(kind)
@@ -163,7 +163,7 @@ class Decoded:
             self._unless_null(REST) if has_rest else None,
         )
 
-    def _unless_null(self, name: str) -> "pa.Array | None":
+    def _unless_null(self, name: str) -> pa.Array | None:
         if self.table[name].null_count == self.ends[-1]:
             return None
         values = self.column(name, REST_TYPE if name == REST else _TEXT_TYPE)
@@ -217,7 +217,7 @@ def _excerpt_of(selection: PackSelection, names: Collection[str]) -> Excerpt:
 
 def verified(
     parts: Sequence[FetchedRows], names: Collection[str]
-) -> "tuple[Excerpt, list[pa.Buffer]]":
+) -> tuple[Excerpt, list[pa.Buffer]]:
     """Return one excerpt with these columns of all `parts`, and its verified bytes."""
     excerpts, data = [], []
     for selection, fetched, _ in parts:
@@ -226,7 +226,7 @@ def verified(
     return Excerpt.joined(excerpts), data
 
 
-def columns_of(excerpt: Excerpt, data: Sequence["pa.Buffer"]) -> dict[str, "pa.Array"]:
+def columns_of(excerpt: Excerpt, data: Sequence[pa.Buffer]) -> dict[str, pa.Array]:
     """Decode an excerpt with pyarrow."""
     try:
         parquet = pq.ParquetFile(

@@ -126,7 +126,7 @@ class PackFooter:
             self._read_old_layout(values)
 
     @classmethod
-    def decode(cls, tail: pa.Buffer, *, object_bytes: int) -> "PackFooter":
+    def decode(cls, tail: pa.Buffer, *, object_bytes: int) -> PackFooter:
         """Return the footer at the end of the object.
 
         Args:

@@ -95,9 +95,7 @@ class Checksums:
         ]
         return coalesce(((start, end - start) for start, end in spans), gap_bytes_max=0)
 
-    def checked(
-        self, fetched: Fetched, ranges: Sequence[ByteRange]
-    ) -> "list[pa.Buffer]":
+    def checked(self, fetched: Fetched, ranges: Sequence[ByteRange]) -> list[pa.Buffer]:
         """Return these bytes, verified; `fetched` must include their `covering` ranges.
 
         Raises: CorruptData.
@@ -138,7 +136,7 @@ class PackTrailer(NamedTuple):
     """
 
     checksums: Checksums
-    footer: "pa.Buffer"
+    footer: pa.Buffer
     properties: Mapping[str, str]
 
 
@@ -170,7 +168,7 @@ def encode_end(
     return fields + end, len(end)
 
 
-def decode_end(tail: "pa.Buffer", *, object_bytes: int) -> PackTrailer:
+def decode_end(tail: pa.Buffer, *, object_bytes: int) -> PackTrailer:
     """Return the summary at the end of an object, verified.
 
     Raises:
@@ -188,7 +186,7 @@ def decode_end(tail: "pa.Buffer", *, object_bytes: int) -> PackTrailer:
     return summary
 
 
-def _extension_of(tail: "pa.Buffer") -> tuple[PackTrailer, int]:
+def _extension_of(tail: pa.Buffer) -> tuple[PackTrailer, int]:
     """Return the summary of version 3, and where it begins in the tail."""
     end = len(tail) - _FIXED_BYTES
     packed_bytes, size_bytes, crc, _ = _EXTENSION_END.unpack_from(tail, end)
@@ -206,7 +204,7 @@ def _extension_of(tail: "pa.Buffer") -> tuple[PackTrailer, int]:
     return PackTrailer(_checksums_of(*table), footer, properties), start
 
 
-def _checks_of(tail: "pa.Buffer") -> tuple[PackTrailer, int]:
+def _checks_of(tail: pa.Buffer) -> tuple[PackTrailer, int]:
     """Return the trailer of a version 1 or 2 pack, and where it begins in the tail."""
     footer = _footer_of(tail)
     end = len(tail) - len(footer) - _CHECKS_END.size
@@ -230,7 +228,7 @@ def _checksums_of(
     return Checksums(np.cumsum(lengths, dtype=np.int64), crcs.astype(np.uint32))
 
 
-def _footer_of(tail: "pa.Buffer") -> "pa.Buffer":
+def _footer_of(tail: pa.Buffer) -> pa.Buffer:
     start = len(tail) - _FOOTER_END.size
     if start < 0:
         raise TruncatedData(f"{len(tail)} bytes do not hold the end of a pack")

@@ -32,12 +32,12 @@ class PageHits(NamedTuple):
     """
 
     rows: Rows
-    lines: "pa.LargeStringArray"
+    lines: pa.LargeStringArray
     line_bytes: Rows
 
 
 def searched_pages(
-    excerpt: Excerpt, data: Sequence["pa.Buffer"], rows: Rows, terms: Terms
+    excerpt: Excerpt, data: Sequence[pa.Buffer], rows: Rows, terms: Terms
 ) -> PageHits | None:
     """Return which of the rows may match; None if the page format is not supported.
 

@@ -40,7 +40,7 @@ class Pages:
     Raises: UnsupportedPages.
     """
 
-    def __init__(self, excerpt: Excerpt, data: Sequence["pa.Buffer"]) -> None:
+    def __init__(self, excerpt: Excerpt, data: Sequence[pa.Buffer]) -> None:
         lengths = [chunk[1] for chunks in excerpt.chunks for chunk in chunks]
         room = sum(lengths) // _PAGE_BYTES_MIN
         pages, frames, (is_valid, count, frames_bytes) = run(
@@ -67,7 +67,7 @@ class Pages:
             raise UnsupportedPages
 
 
-def coded_of(excerpt: Excerpt, data: Sequence["pa.Buffer"]) -> dict[str, "pa.Array"]:
+def coded_of(excerpt: Excerpt, data: Sequence[pa.Buffer]) -> dict[str, pa.Array]:
     """Return nullable columns of strings by name, dictionary-encoded.
 
     Raises: UnsupportedPages.

@@ -11,7 +11,7 @@ difference to the previous id in its high half, and the type in its low half.
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import chain
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -45,7 +45,7 @@ dictionary page if there is one.
 
 _END_BYTES = 4 + len(PARQUET_MAGIC)
 
-_Chunk: TypeAlias = tuple[int, int, int, int, int]
+type _Chunk = tuple[int, int, int, int, int]
 """A column chunk as (offset, length, start, end, uncompressed size).
 
 `offset` and `length` locate its data in the file. `start` and `end` locate its entry in
@@ -86,7 +86,7 @@ class ParquetFooter:
     Raises: Undecodable if it is not a valid footer.
     """
 
-    def __init__(self, footer: "pa.Buffer") -> None:
+    def __init__(self, footer: pa.Buffer) -> None:
         self._text = text = memoryview(footer).cast("B")[:-_END_BYTES]
         room = len(text) // _CHUNK_BYTES_MIN
         columns, chunks, rows, found = run(
@@ -118,11 +118,11 @@ class ParquetFooter:
     def memory_bytes(self) -> int:
         return len(self._text) + self._chunks.nbytes
 
-    def parsed(self) -> "pq.FileMetaData":
+    def parsed(self) -> pq.FileMetaData:
         """Parse the whole footer with pyarrow, including statistics; slow."""
         return _parsed([self._text])
 
-    def excerpt(self, row_groups: Rows, names: Collection[str]) -> "Excerpt":
+    def excerpt(self, row_groups: Rows, names: Collection[str]) -> Excerpt:
         """Return some columns of some row groups; `row_groups` must be ascending."""
         columns = sorted(map(self._columns.__getitem__, names), key=_first_leaf)
         leaves = [leaf for column in columns for leaf in column.leaves]
@@ -145,7 +145,7 @@ class Excerpt(NamedTuple):
     chunks: Sequence[Sequence[_Chunk]]
 
     @classmethod
-    def joined(cls, excerpts: Sequence["Excerpt"]) -> "Excerpt":
+    def joined(cls, excerpts: Sequence[Excerpt]) -> Excerpt:
         """Concatenate excerpts of several files; all must have the same columns."""
         assert len({tuple(c.name for c in each.columns) for each in excerpts}) == 1
         return cls(
@@ -178,7 +178,7 @@ class Excerpt(NamedTuple):
             joined.append((start, end - start))
         return joined
 
-    def file_of(self, data: Iterable["pa.Buffer"]) -> "pa.NativeFile":
+    def file_of(self, data: Iterable[pa.Buffer]) -> pa.NativeFile:
         """Return a Parquet file of only these chunks, given the bytes of `ranges`."""
         elements_count = sum(column.elements_count for column in self.columns)
         footer = [
@@ -207,7 +207,7 @@ class Excerpt(NamedTuple):
 
 
 def _columns_of(
-    fields: "pa.Schema", text: memoryview, parts: Iterable[Sequence[int]]
+    fields: pa.Schema, text: memoryview, parts: Iterable[Sequence[int]]
 ) -> Iterator[_SchemaColumn]:
     leaf = 0
     for field, (start, end, elements, leaves) in zip(fields, parts, strict=True):
@@ -220,10 +220,10 @@ def _first_leaf(column: _SchemaColumn) -> int:
     return column.leaves.start
 
 
-def _file_of(data: Iterable["pa.Buffer"], footer: bytes) -> "pa.NativeFile":
+def _file_of(data: Iterable[pa.Buffer], footer: bytes) -> pa.NativeFile:
     end = len(footer).to_bytes(4, "little") + PARQUET_MAGIC
     return pa.BufferReader(b"".join([PARQUET_MAGIC, *data, footer, end]))
 
 
-def _parsed(parts: Sequence[bytes | memoryview]) -> "pq.FileMetaData":
+def _parsed(parts: Sequence[bytes | memoryview]) -> pq.FileMetaData:
     return pq.read_metadata(_file_of((), b"".join(parts)))

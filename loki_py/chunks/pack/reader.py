@@ -5,7 +5,6 @@ Each function returns a `PackRead`; the caller fetches its byte ranges. Pure.
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TypeAlias, TypeVar
 
 import pyarrow as pa
 
@@ -23,12 +22,10 @@ from loki_py.model.batch import EntryBatch
 from loki_py.scan.prefilter import RowFilter
 from loki_py.scan.spec import Columns
 
-T = TypeVar("T")
-
 _TEXT_TYPE = pa.large_string()
 
 
-RangeReader: TypeAlias = Callable[[int, int], pa.Buffer]
+type RangeReader = Callable[[int, int], pa.Buffer]
 """Returns exactly the object's bytes at (offset, length); may raise LokiError."""
 
 
@@ -44,7 +41,7 @@ class Pack:
     source: pa.Buffer | RangeReader
 
     @classmethod
-    def open(cls, buffer: pa.Buffer) -> "Pack":
+    def open(cls, buffer: pa.Buffer) -> Pack:
         """Return the pack that is the whole of `buffer`.
 
         Raises: CorruptData.
@@ -60,7 +57,7 @@ class Pack:
             return self.source.slice(offset, length)
         return self.source(offset, length)
 
-    def run(self, read: PackRead[T]) -> T:
+    def run[T](self, read: PackRead[T]) -> T:
         """Fetch and decode."""
         return read.decode(SparseFile([(r[0], self.read(*r)) for r in read.ranges]))
 

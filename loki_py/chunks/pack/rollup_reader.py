@@ -6,7 +6,7 @@ rollups of one pack costs less than its call overhead.
 
 from collections.abc import Callable, Sequence
 from itertools import accumulate, pairwise
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -37,8 +37,8 @@ _PACK_SHIFT = 40
 
 _NO_LABELS = (LabelSet(()),)
 
-_Mask: TypeAlias = npt.NDArray[np.bool_]
-Excluded: TypeAlias = Callable[[StreamRuns], _Mask]
+type _Mask = npt.NDArray[np.bool_]
+type Excluded = Callable[[StreamRuns], _Mask]
 
 
 class PackRollups(NamedTuple):
@@ -141,7 +141,7 @@ class _Joined(NamedTuple):
     edges: Sequence[int]
 
     @classmethod
-    def of(cls, packs: Sequence[PackRollups]) -> "_Joined":
+    def of(cls, packs: Sequence[PackRollups]) -> _Joined:
         owner = np.repeat(np.arange(len(packs)), [len(each.tables) for each in packs])
         tables = [table for each in packs for table in each.tables]
         near = [_near(table, each.chunks) for each in packs for table in each.tables]

@@ -3,7 +3,7 @@
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -22,7 +22,7 @@ BLOCK_ROLLUPS = 8_192
 A query reads only the blocks that cover its streams.
 """
 
-_Mask: TypeAlias = npt.NDArray[np.bool_]
+type _Mask = npt.NDArray[np.bool_]
 
 
 class _Groups(NamedTuple):

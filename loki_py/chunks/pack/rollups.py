@@ -12,7 +12,7 @@ A block holds the rollups of some consecutive rows as a zstd-compressed Arrow IP
 import json
 import sys
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -28,11 +28,11 @@ SUMS = ("entries", "line_bytes", "metadata_bytes")
 _TABLE_BYTES, _KIND_BYTES = 2_048, 64
 _FIRST_NS, _LAST_NS = -(1 << 63), (1 << 63) - 1
 
-Kind: TypeAlias = tuple[str | None, ...]
+type Kind = tuple[str | None, ...]
 """A combination of values of ROLLUP_NAMES."""
 
-Kinds: TypeAlias = dict[Kind, int]
-_Numbers: TypeAlias = npt.NDArray[Any]
+type Kinds = dict[Kind, int]
+type _Numbers = npt.NDArray[Any]
 
 
 class RollupColumns(NamedTuple):
@@ -86,7 +86,7 @@ def decoded_blocks(
         yield block, _table_of(stored, block) if block.interval_ns else _of_v2(stored)
 
 
-def _table_of(stored: "pa.RecordBatch", block: RollupBlock) -> RollupTable:
+def _table_of(stored: pa.RecordBatch, block: RollupBlock) -> RollupTable:
     header = stored.schema.metadata
     kind, *sums = (stored[name].to_numpy().copy() for name in ("kind", *SUMS))
     is_first = stored["is_first"].to_numpy(zero_copy_only=False)
@@ -105,7 +105,7 @@ def _table_of(stored: "pa.RecordBatch", block: RollupBlock) -> RollupTable:
     return RollupTable(columns, *bounds, kinds)
 
 
-def _of_v2(stored: "pa.RecordBatch") -> RollupTable:
+def _of_v2(stored: pa.RecordBatch) -> RollupTable:
     """Decode version 2 rollups, which store their own times and ignore `level`."""
     names = "row", "rows", "min_ns", "max_ns", *SUMS
     row, rows, min_ns, max_ns, *sums = (

@@ -33,7 +33,7 @@ class RowSelection:
     def of_numbers(self, values: Timestamps) -> Timestamps:
         return values[self.start : self.end] if self.rows is None else values[self.rows]
 
-    def of_column(self, values: "pa.Array") -> "pa.Array":
+    def of_column(self, values: pa.Array) -> pa.Array:
         if self.rows is None:
             return values.slice(self.start, self.end - self.start)
         return values.take(pa.array(self.rows))

@@ -34,7 +34,7 @@ class Scanned(NamedTuple):
     line_bytes: int
 
     @classmethod
-    def of(cls, batch: EntryBatch) -> "Scanned":
+    def of(cls, batch: EntryBatch) -> Scanned:
         line_bytes = 0 if batch.line is None else batch.total_line_bytes()
         return cls(batch, len(batch), line_bytes)
 

@@ -59,7 +59,7 @@ def metadata_columns_of(names: Iterable[str]) -> dict[str, str]:
     return columns
 
 
-def pack_schema(metadata: Mapping[str, str], *, has_rest: bool) -> "pa.Schema":
+def pack_schema(metadata: Mapping[str, str], *, has_rest: bool) -> pa.Schema:
     """Return the schema that a pack is written with.
 
     Labels are dictionary-encoded already, which saves hashing them for each row.
@@ -83,11 +83,11 @@ def pack_schema(metadata: Mapping[str, str], *, has_rest: bool) -> "pa.Schema":
 
 
 def _column(
-    name: str, kind: "pa.DataType", field_id: int, *, nullable: bool = True
-) -> "pa.Field":
+    name: str, kind: pa.DataType, field_id: int, *, nullable: bool = True
+) -> pa.Field:
     return pa.field(name, kind, nullable, {"PARQUET:field_id": str(field_id)})
 
 
-def _map_of(kind: "pa.DataType", key_id: int) -> "pa.DataType":
+def _map_of(kind: pa.DataType, key_id: int) -> pa.DataType:
     key = _column("key", kind, key_id, nullable=False)
     return pa.map_(key, _column("value", kind, key_id + 1))

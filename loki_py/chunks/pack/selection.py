@@ -55,7 +55,7 @@ class PackSelection:
         *,
         start_ns: int = _FIRST_NS,
         end_ns: int = _LAST_NS + 1,
-    ) -> "PackSelection":
+    ) -> PackSelection:
         """Return the rows of some chunks, given in file order.
 
         Args:
@@ -88,7 +88,7 @@ class PackSelection:
         return whole.narrowed(start_ns=start_ns, end_ns=end_ns)
 
     @classmethod
-    def whole(cls, footer: PackFooter) -> "PackSelection":
+    def whole(cls, footer: PackFooter) -> PackSelection:
         """Select all rows, using the chunk table in the pack's footer.
 
         Raises: CorruptData.
@@ -100,7 +100,7 @@ class PackSelection:
         return cls.of(footer, streams, np.arange(len(chunks), dtype=np.uint32), numbers)
 
     @classmethod
-    def joined(cls, parts: "Sequence[PackSelection]") -> "PackSelection":
+    def joined(cls, parts: Sequence[PackSelection]) -> PackSelection:
         """Return the rows of one or more disjoint parts of the same selection."""
         first, *others = [*filter(None, parts)] or parts[:1]
         if not others:
@@ -162,7 +162,7 @@ class PackSelection:
         """Identifies the runs within the pack; the time range is not part of it."""
         return self.row_first.tobytes() + self.rows.tobytes()
 
-    def take(self, runs: "npt.NDArray[np.bool_] | Rows | slice") -> "PackSelection":
+    def take(self, runs: npt.NDArray[np.bool_] | Rows | slice) -> PackSelection:
         """Return some of the runs."""
         return PackSelection(
             *(self.footer, self.streams, self.start_ns, self.end_ns),
@@ -171,31 +171,31 @@ class PackSelection:
             *(self.from_ns[runs], self.through_ns[runs]),
         )
 
-    def narrowed(self, *, start_ns: int, end_ns: int) -> "PackSelection":
+    def narrowed(self, *, start_ns: int, end_ns: int) -> PackSelection:
         """Return the part that is also in [start_ns, end_ns)."""
         start_ns, end_ns = max(start_ns, self.start_ns), min(end_ns, self.end_ns)
         meets = (self.through_ns >= start_ns) & (self.from_ns < end_ns)
         some = self.take(meets & (start_ns < end_ns))
         return replace(some, start_ns=start_ns, end_ns=end_ns)
 
-    def within(self, starts: Rows, ends: Rows) -> "PackSelection":
+    def within(self, starts: Rows, ends: Rows) -> PackSelection:
         """Return the rows within some row intervals (ascending and disjoint)."""
         own = self.row_first, self.row_first + self.rows
         run, _, first, rows = intersected(*own, starts, ends)
         return replace(self.take(run), row_first=first, rows=rows)
 
-    def of_rows(self, numbers: Rows) -> "PackSelection":
+    def of_rows(self, numbers: Rows) -> PackSelection:
         """Return the rows with these ascending numbers in the pack."""
         starts = run_starts(numbers - np.arange(len(numbers)))
         lengths = np.diff(starts, append=len(numbers))
         return self.within(numbers[starts], numbers[starts] + lengths)
 
-    def without(self, starts: Rows, ends: Rows) -> "PackSelection":
+    def without(self, starts: Rows, ends: Rows) -> PackSelection:
         """Return the rows outside some row intervals (ascending and disjoint)."""
         starts, ends = np.append(0, ends), np.append(starts, self.footer.rows)
         return self.within(starts[starts < ends], ends[starts < ends])
 
-    def split(self, line_bytes_max: int) -> "list[PackSelection]":
+    def split(self, line_bytes_max: int) -> list[PackSelection]:
         """Split into selections of whole row groups, of about this many line bytes."""
         # Give each row group a minimum size, to limit their number per selection: one
         # with short lines may still be large because of its metadata.

@@ -87,7 +87,10 @@ class BlockRows:
         return self._seconds_of(row) * NS_PER_S
 
     def _seconds_of(self, row: Rows) -> Rows:
-        return self.block.seconds.take(row).astype(np.int64) + self.block.second_min
+        seconds: Rows = (
+            self.block.seconds.take(row).astype(np.int64) + self.block.second_min
+        )
+        return seconds
 
     def counts_by_run(self, row: Rows) -> Rows:
         """Return how many of some ascending rows each run of the selection has."""

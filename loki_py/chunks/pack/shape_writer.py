@@ -6,7 +6,6 @@ has consecutive stretches. A query fetches and decodes whole blocks.
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import TypeAlias
 
 import numpy as np
 import pyarrow as pa
@@ -19,7 +18,7 @@ from loki_py.model.batch import EntryBatch, Rows, total_bytes_of
 from loki_py.shapes.encoding import encode_block
 from loki_py.shapes.masked import Detail, MaskedLines
 
-Shaper: TypeAlias = Callable[["pa.LargeStringArray", int], MaskedLines]
+type Shaper = Callable[["pa.LargeStringArray", int], MaskedLines]
 """Masks lines, given a budget for the compressed result in bytes."""
 
 ROWS_MIN = 256
@@ -47,7 +46,7 @@ BUDGET_BYTES_MIN = 1 << 10
 @dataclass(slots=True)
 class _Stretch:
     service: str = ""
-    lines: "list[pa.Array]" = field(default_factory=list)
+    lines: list[pa.Array] = field(default_factory=list)
     times_ns: list[Rows] = field(default_factory=list)
     rows: int = 0
     row_groups: int = 0

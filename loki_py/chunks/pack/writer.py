@@ -385,7 +385,7 @@ class _CheckedSink:
             self._pass_on(data)
 
     def write_end(
-        self, parquet: "pq.ParquetWriter", properties: Mapping[str, str]
+        self, parquet: pq.ParquetWriter, properties: Mapping[str, str]
     ) -> int:
         """Write Parquet's footer; return how many bytes at the end readers need."""
         parquet.close()

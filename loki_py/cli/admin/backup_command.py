@@ -42,7 +42,7 @@ def backup(
 
     next_s = time.monotonic() + PROGRESS_S
 
-    def show_progress(copied: "Copied") -> None:
+    def show_progress(copied: Copied) -> None:
         nonlocal next_s
         if time.monotonic() >= next_s:
             next_s = time.monotonic() + PROGRESS_S
@@ -73,7 +73,7 @@ def backup(
         raise typer.Exit(1)
 
 
-def _described(copied: "Copied") -> str:
+def _described(copied: Copied) -> str:
     return (
         f"files: {copied.files_count}, size: {copied.size_bytes / 1e6:,.1f} MB, "
         f"copied: {copied.new_bytes / 1e6:,.1f} MB"

@@ -118,7 +118,7 @@ def settings_of(
     bucket: str = "",
     *,
     expand_env: bool = False,
-) -> "Config":
+) -> Config:
     from loki_py.cli import settings as reading  # noqa: PLC0415  # quick start
 
     shortcuts = {"common.path_prefix": data_dir}

@@ -8,7 +8,7 @@ from datetime import UTC
 from functools import partial
 from itertools import chain, islice
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, TypeAlias
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from loki_py.base.encoding.framing import DamagedRange
 
-Row: TypeAlias = Mapping[str, Any]
+type Row = Mapping[str, Any]
 
 TIME_NAMES = {"from", "through"}
 """The timestamp columns that keep Loki's names, and so do not end in `_ns`."""
@@ -127,7 +127,7 @@ def wal(
         raise typer.BadParameter(str(error), param_hint="--selector") from None
     damaged: set[Path] = set()
 
-    def warn(segment: Path, damage: "DamagedRange") -> None:
+    def warn(segment: Path, damage: DamagedRange) -> None:
         if damage.torn:  # normal after a crash, and during a write
             say(f"the last record is incomplete: {segment}: {damage.reason}")
         else:
@@ -144,7 +144,7 @@ def wal(
         raise typer.Exit(1)
 
 
-def _segments_in(path: Path) -> "Iterator[tuple[Path, pa.Buffer]]":
+def _segments_in(path: Path) -> Iterator[tuple[Path, pa.Buffer]]:
     """Yield a segment, or those of a folder in order, with their content."""
     from loki_py.ingester.wal.segment_file import segment_numbers, segment_path  # noqa: PLC0415
 
@@ -186,7 +186,7 @@ def index(path: File, *, as_json: Json = False) -> None:
     print_rows(index_rows(_mapped(path)), as_json=as_json)
 
 
-def _mapped(path: Path) -> "pa.Buffer":
+def _mapped(path: Path) -> pa.Buffer:
     """Memory-map the file, so that only the parts that are accessed are read."""
     import pyarrow as pa  # noqa: PLC0415
 

@@ -24,7 +24,7 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Conditions, selects
 
 
-def wal_rows(buffer: "pa.Buffer") -> Iterator[dict[str, Any]]:
+def wal_rows(buffer: pa.Buffer) -> Iterator[dict[str, Any]]:
     """Yield a row for the header, and a row for each record or damaged byte range.
 
     Raises: UnknownVersion, BadMagic, BadChecksum, TruncatedData if the file is not a
@@ -76,7 +76,7 @@ def _entries(tenant: str, times: Timestamps) -> str:
 
 
 def entry_rows(
-    buffer: "pa.Buffer",
+    buffer: pa.Buffer,
     matchers: Conditions,
     only_tenant: str | None,
     on_damage: Callable[[DamagedRange], None],
@@ -97,7 +97,7 @@ def entry_rows(
 
 
 def _records_of(
-    buffer: "pa.Buffer", on_damage: Callable[[DamagedRange], None]
+    buffer: pa.Buffer, on_damage: Callable[[DamagedRange], None]
 ) -> Iterator[Decoded]:
     for found in iter_records_or_damage(buffer):
         if isinstance(found, ValidFrame):

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from itertools import groupby
 from operator import attrgetter
 from pathlib import Path
-from typing import Annotated, Any, TypeAlias
+from typing import Annotated, Any
 from urllib.parse import quote
 
 import typer
@@ -36,10 +36,10 @@ _YAML = {"Content-Type": "application/yaml"}
 
 Files = Annotated[list[Path], argument("Rule files in Prometheus's format.", "FILE…")]
 Namespaces = Annotated[str, option("Only these namespaces, separated by commas.")]
-Place: TypeAlias = tuple[str, str]
+type Place = tuple[str, str]
 """The names of a namespace and of a group in it."""
-Groups: TypeAlias = Mapping[Place, RuleGroup]
-Change: TypeAlias = tuple[Place, RuleGroup | None, RuleGroup | None]
+type Groups = Mapping[Place, RuleGroup]
+type Change = tuple[Place, RuleGroup | None, RuleGroup | None]
 """A group's `Place`, its version on the server, and its version in the local files.
 
 A version is None if the group does not exist on that side.

@@ -4,7 +4,7 @@ import json
 import textwrap
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Annotated, Any, TypeAlias
+from typing import Annotated, Any
 
 import typer
 
@@ -23,7 +23,7 @@ SUMMARY_MAX = 5
 AFFECTED_MAX = 20
 """How many of the tenants whose queries fail are listed."""
 
-Json: TypeAlias = Mapping[str, Any]
+type Json = Mapping[str, Any]
 Output = Annotated[str, option("default or json.", "--output", "-o")]
 
 

@@ -5,7 +5,7 @@ import json
 import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import Annotated, Any, TypeAlias
+from typing import Annotated, Any
 
 import typer
 
@@ -22,8 +22,8 @@ TEXT_CHARS_MAX = 300
 
 _FORMULA_STARTS = ("=", "+", "-", "@", "\t", "\r")
 
-Json: TypeAlias = Mapping[str, Any]
-Params: TypeAlias = Sequence[tuple[str, str]]
+type Json = Mapping[str, Any]
+type Params = Sequence[tuple[str, str]]
 
 
 def queries(

@@ -79,7 +79,7 @@ class LineClock:
             return list(range(first_ns, first_ns + len(lines)))
         return [self._stamp_one(line, self.pattern, now_ns) for line in lines]
 
-    def _stamp_one(self, line: str, pattern: "re.Pattern[str]", now_ns: int) -> int:
+    def _stamp_one(self, line: str, pattern: re.Pattern[str], now_ns: int) -> int:
         found = pattern.search(line)
         text = found[min(pattern.groups, 1)] if found else None
         if text is None:

@@ -30,7 +30,7 @@ class Selection:
     start_ns: int
     end_ns: int
 
-    def steps(self, count: int) -> Iterator["Selection"]:
+    def steps(self, count: int) -> Iterator[Selection]:
         """Yield at most `count` parts, of whole seconds except for the last."""
         step_ns = -(-(self.end_ns - self.start_ns) // (count * NS_PER_S)) * NS_PER_S
         for start_ns in range(self.start_ns, self.end_ns, step_ns):
@@ -86,7 +86,7 @@ def _time_of(text: str, *, before_ns: int) -> int:
             time_ns = before_ns - parse_duration_ns(text.removeprefix("-"))
         else:
             time_ns = parse_timestamp(text)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise ValidationFailed(
             f"expected a time such as 2026-01-31T10:00:00Z or 15m, not {text!r}"
         ) from None

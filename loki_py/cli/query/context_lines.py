@@ -94,7 +94,7 @@ def print_with_context(
         if number and style.mode != "jsonl":
             print(SEPARATOR)
         lines = lines_of([match or row for row, match in group.items()], style, common)
-        print_lines(map(partial(_marked, style), lines, group.values()))
+        print_lines(map(partial(_marked, style), lines, group.values(), strict=True))
 
 
 def _marked(style: EntryStyle, text: str, match: Row | None) -> str:
@@ -163,5 +163,10 @@ def _rows(
         streams = [tuple(sorted(labels.items())) for labels in found.streams]
         labels = (streams[stream] for stream in found.stream)
         yield from map(
-            Row, found.timestamp_ns, labels, found.lines, found.ids or repeat("")
+            Row,
+            found.timestamp_ns,
+            labels,
+            found.lines,
+            found.ids or repeat(""),
+            strict=False,
         )

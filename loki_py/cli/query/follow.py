@@ -53,7 +53,7 @@ def follow(
     client: Connections,
     request: RangeQuery,
     delay_s: int,
-    screen: "Printer | LiveScreen",
+    screen: Printer | LiveScreen,
 ) -> None:
     """Show entries as they arrive, until interrupted.
 

@@ -118,7 +118,7 @@ class Parts:
             for at in (starts if request.forward else reversed(starts))
         ]
 
-    def _merge(self, task: "Future[Path | None]") -> None:
+    def _merge(self, task: Future[Path | None]) -> None:
         path = task.result()
         if path is None or not self._parts.merge:
             return

@@ -4,15 +4,15 @@ import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import tzinfo
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal
 
 from loki_py.cli.terminal import inert, inert_json, shown_json
 from loki_py.cli.times import print_timestamp
 from loki_py.client.answers import Rows
 from loki_py.model.labels import quote
 
-Labels: TypeAlias = tuple[tuple[str, str], ...]
-Mode: TypeAlias = Literal["default", "raw", "jsonl"]
+type Labels = tuple[tuple[str, str], ...]
+Mode = Literal["default", "raw", "jsonl"]
 
 _BLUE, _RED, _BOLD, _PLAIN = "\x1b[34m", "\x1b[31m", "\x1b[1m", "\x1b[0m"
 

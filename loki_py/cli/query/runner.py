@@ -62,7 +62,7 @@ class QueryRunner:
         has_stats: print what each request cost.
     """
 
-    client: "Connections | StdinClient"
+    client: Connections | StdinClient
     look: EntryStyle
     quiet: bool = False
     has_stats: bool = False

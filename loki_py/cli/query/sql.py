@@ -56,7 +56,7 @@ class RangeOptions:
         str, option("Time between samples. Default: the query's range.")
     ] = ""
 
-    def asked(self) -> "ExportQuery":
+    def asked(self) -> ExportQuery:
         from loki_py.client.export import ExportQuery  # noqa: PLC0415  # quick start
 
         with usage_errors("--step: {}; write 30s, 5m or 1h"):
@@ -121,8 +121,8 @@ def sql(
 
 @contextmanager
 def _source_of(
-    store: StoreOptions, connection: Connection, warn: "Warn"
-) -> "Iterator[Source]":
+    store: StoreOptions, connection: Connection, warn: Warn
+) -> Iterator[Source]:
     if not (store.config or store.data_dir or store.bucket or store.assignments):
         from loki_py.client.export import exported  # noqa: PLC0415  # quick start
 

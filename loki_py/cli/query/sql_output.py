@@ -101,8 +101,8 @@ def replacing(file: Path | None) -> Iterator[Path | None]:
 
 
 def write_result(
-    connection: "Connection",
-    result: "Relation",
+    connection: Connection,
+    result: Relation,
     output: Format,
     file: Path | None,
     before_printing: Callable[[], None],
@@ -162,6 +162,6 @@ def _print_table(names: list[str], found: list[tuple[str | None, ...]]) -> None:
     ]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     for row in rows:
-        print("  ".join(map(str.ljust, row, widths)).rstrip())
+        print("  ".join(map(str.ljust, row, widths, strict=True)).rstrip())
     if len(found) > TABLE_ROWS_MAX:
         say(f"warning: only {TABLE_ROWS_MAX} rows are shown; -o csv prints all")

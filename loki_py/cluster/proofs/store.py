@@ -10,7 +10,6 @@ import math
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import TypeVar
 
 from loki_py.base.encoding.ulid import created_ns_of
 from loki_py.base.runtime.clock import Clock, new_ulid
@@ -35,8 +34,6 @@ from loki_py.storage.identity import (
     write_mark,
 )
 from loki_py.storage.removal import Reason, remove_object
-
-T = TypeVar("T")
 
 MARK_KEY = "store-mark"
 
@@ -281,6 +278,6 @@ class StoreProof(TaskService):
         return self._clock.monotonic_ns() / NS_PER_S
 
 
-async def _blocking(call: Callable[[], T]) -> T:
+async def _blocking[T](call: Callable[[], T]) -> T:
     """Call the store on a daemon thread, so that a hanging bucket delays no exit."""
     return await in_own_thread(call, name="store-proof")

@@ -7,7 +7,7 @@ claims of the holders that it lacks, while the calls go on. Used on one event lo
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field, replace
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from loki_py.errors import EntriesMissing, LokiError, RequestRejected
 from loki_py.holders.affected import Affected, affected_by
@@ -15,8 +15,6 @@ from loki_py.holders.claims.desc import Claims
 from loki_py.holders.desc import Key, Tenure
 from loki_py.holders.read_quorum import ReadOutcome, ReadSet, ReadTracker
 from loki_py.ring.desc import InstanceDesc
-
-T = TypeVar("T")
 
 SPARE_S = 0.05
 """How long to wait before calling the ingesters that were not needed at first."""
@@ -47,7 +45,7 @@ class ClaimSource(Protocol):
 
 
 @dataclass(slots=True)
-class Collector(Generic[T]):
+class Collector[T]:
     """The calls of one read; their outcome is in `tracker`.
 
     Attributes:
@@ -66,9 +64,9 @@ class Collector(Generic[T]):
     end_ns: int
     accepts_loss: bool
     spare_s: float
-    _running: "dict[asyncio.Future[T], str]" = field(default_factory=dict)
+    _running: dict[asyncio.Future[T], str] = field(default_factory=dict)
     _found: dict[str, T] = field(default_factory=dict)
-    _lookup: "asyncio.Future[Mapping[Tenure, Claims]] | None" = None
+    _lookup: asyncio.Future[Mapping[Tenure, Claims]] | None = None
     _looked_up: set[Tenure] = field(default_factory=set)
     _known: dict[Tenure, Claims] = field(default_factory=dict)
 
@@ -137,7 +135,7 @@ class Collector(Generic[T]):
                 self._begin(spare)
                 spare = ()
 
-    def _unfinished(self) -> "list[asyncio.Future[Any]]":
+    def _unfinished(self) -> list[asyncio.Future[Any]]:
         return [*self._running, *([self._lookup] if self._lookup else ())]
 
     def _begin(self, instances: Iterable[InstanceDesc]) -> None:
@@ -155,7 +153,7 @@ class Collector(Generic[T]):
             lookup = self.claims.claims_of(self.tracker.instances, wanted)
             self._lookup = asyncio.ensure_future(lookup)
 
-    def _record(self, task: "asyncio.Future[Any]") -> None:
+    def _record(self, task: asyncio.Future[Any]) -> None:
         if task is self._lookup:
             self._lookup = None
             self._known |= task.result()

@@ -44,7 +44,7 @@ class _Copies(NamedTuple):
     replica: Ints
     is_first: Mask
 
-    def where(self, mask: Mask) -> "_Copies":
+    def where(self, mask: Mask) -> _Copies:
         return _Copies._make(column[mask] for column in self)
 
     def owners(self, fraction: Fractions, replicas_count: int) -> Ints:
@@ -63,7 +63,7 @@ class _Copies(NamedTuple):
         slices: Ints = self.slice[starts[~has]]
         return slices
 
-    def unbroken(self, replicas_count: int) -> "_Copies":
+    def unbroken(self, replicas_count: int) -> _Copies:
         """Return the rows whose replica has all newer slices of the stream too."""
         rank = _ranks_in_runs(self.stream[self.is_first])[self.is_first.cumsum() - 1]
         key = self.stream * replicas_count + self.replica

@@ -31,7 +31,9 @@ def without_lagging(
         arrivals: see `Selection.arrivals`.
         numbers: for each replica, the common number of each of its streams.
     """
-    passed = np.concatenate([*map(_earlier_versions, digests, arrivals, numbers)])
+    passed = np.concatenate(
+        [*map(_earlier_versions, digests, arrivals, numbers, strict=True)]
+    )
     return [
         each.take(~np.isin(_versions(each.total, own[each.stream]), passed))
         for each, own in zip(digests, numbers, strict=True)
@@ -47,7 +49,7 @@ def _earlier_versions(digests: RangeDigests, new: RangeDigests, numbers: Ints) -
     # Each digest is followed by its arrivals, which are subtracted, the latest first.
     order = np.lexsort((slices, stream))
     terms = np.append(digests.total, -new.total[::-1])[order]
-    sums, is_digest = terms.cumsum(), order < len(digests)
+    sums, is_digest = terms.cumsum(dtype=np.uint64), order < len(digests)
     sums -= (sums - terms)[is_digest][is_digest.cumsum() - 1]
     return _versions(sums, numbers[stream[order]])[~is_digest]
 

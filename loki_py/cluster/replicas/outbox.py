@@ -5,7 +5,7 @@ import threading
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
-from typing import Any, TypeAlias
+from typing import Any
 
 from loki_py.base.runtime.scheduler import FairSemaphore, Job
 from loki_py.cluster.replicas.partials import (
@@ -31,7 +31,7 @@ fails."""
 HEARTBEAT_S = 0.5
 """After this long without a message, an empty message is sent as a heartbeat."""
 
-Take: TypeAlias = Callable[[Partial], None]
+type Take = Callable[[Partial], None]
 
 
 class ReaderStalled(Unavailable):

@@ -7,7 +7,7 @@ Pure.
 """
 
 from collections.abc import Iterator, Sequence
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 import msgspec
 import numpy as np
@@ -37,11 +37,10 @@ from loki_py.wire.messages import (
 )
 from loki_py.wire.payloads import decode_batch, encode_batch, split_batch
 
-Partial: TypeAlias = LogPartial | tuple[RangePartial, ...]
-PartialHeader: TypeAlias = RowsHeader | SamplesHeader
+type Partial = LogPartial | tuple[RangePartial, ...]
+type PartialHeader = RowsHeader | SamplesHeader
 _Column = npt.NDArray[Any]
 
-Counts = TypeVar("Counts", ReadStats, Skipped)
 
 _TYPES = ("u1", "u2", "u4", "i8", "f8")
 _NARROW = (("u1", 1 << 8), ("u2", 1 << 16), ("u4", 1 << 32))
@@ -105,7 +104,9 @@ def check_plans(version: str) -> None:
         raise Unavailable(f"the peer has plans of version {version}, not {PLANS}")
 
 
-def counts_of(kind: type[Counts], desc: dict[str, int]) -> Counts:
+def counts_of[Counts: (ReadStats, Skipped)](
+    kind: type[Counts], desc: dict[str, int]
+) -> Counts:
     """Build `kind` from the counters in a message, ignoring unknown names."""
     known = {n: v for n, v in desc.items() if n in kind.__slots__}
     return kind(**known)

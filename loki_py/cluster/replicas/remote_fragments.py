@@ -111,14 +111,14 @@ class RemoteSelection:
         try:
             call = self.peer.fetch(method, request, bits)
             yield _result_of(asyncio.run_coroutine_threadsafe(call, self.loop), wait_s)
-        except (InstanceLost, RequestRejected, ClientGone):
+        except InstanceLost, RequestRejected, ClientGone:
             raise
         except (LokiError, TimeoutError, CancelledError, RuntimeError) as error:
             reason = str(error) or type(error).__name__
             raise InstanceLost(self.peer.instance_id, reason) from error
 
 
-def _result_of(call: "Future[list[bytes]]", wait_s: float) -> list[bytes]:
+def _result_of(call: Future[list[bytes]], wait_s: float) -> list[bytes]:
     """Wait for a call; cancel it if we give up, so that the peer stops its work."""
     try:
         for _ in range(math.ceil(wait_s / CHECK_S)):
@@ -166,7 +166,7 @@ class RemoteFragment(PeerFragment):
             return None
         return self.selection, self.scope
 
-    def restrict(self, scope: Scope) -> "RemoteFragment | None":
+    def restrict(self, scope: Scope) -> RemoteFragment | None:
         """Return the rows in the scope; the peer drops the duplicates among them."""
         if (both := scope.within(self.scope) if self.scope else scope) is None:
             return None
@@ -205,7 +205,7 @@ class RemoteFragment(PeerFragment):
 
     def evaluate(
         self,
-        fragments: "Sequence[RemoteFragment]",
+        fragments: Sequence[RemoteFragment],
         query: LeafSpec,
         stats: ReadStats,
     ) -> Sequence[object]:

@@ -19,7 +19,7 @@ from contextlib import AbstractAsyncContextManager
 from contextvars import Context
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import numpy as np
 import polars as pl
@@ -67,8 +67,6 @@ and one for the time ranges in which the replicas differ."""
 READS_MAX = 8
 """Maximum number of fragments held in memory while they are sent. A single tenant
 cannot use all of these slots."""
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,7 +141,7 @@ class Session:
 class LeafRunner(Protocol):
     """Works for queriers in other processes, within our limits on queries."""
 
-    async def call(self, tenant: str, work: Callable[[], T]) -> T:
+    async def call[T](self, tenant: str, work: Callable[[], T]) -> T:
         """Do short work on a runner of the tenant, before its queued work."""
         ...
 

@@ -18,7 +18,7 @@ import itertools
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 from zlib import crc32
 
 from loki_py.base.runtime.clock import Clock
@@ -74,10 +74,7 @@ class Suspects:
         return self._until_ns.keys()
 
 
-T = TypeVar("T", bound=Selection | WithWarnings[object])
-
-
-class _Responses(NamedTuple, Generic[T]):
+class _Responses[T: Selection | WithWarnings[Any]](NamedTuple):
     """The responses by instance, and the final state of their read."""
 
     found: dict[str, T]
@@ -124,13 +121,13 @@ class ReplicatedSource:
         self._rotation = itertools.count(1)
         self._allows_partial = self._waits_for_all = False
 
-    def allowing_partial(self) -> "ReplicatedSource":
+    def allowing_partial(self) -> ReplicatedSource:
         """Return a view that warns of absent ingesters, where this source fails."""
         view = copy.copy(self)
         view._allows_partial = True  # noqa: SLF001
         return view
 
-    def waiting_for_all(self) -> "ReplicatedSource":
+    def waiting_for_all(self) -> ReplicatedSource:
         """Return a view that also finds entries which only one replica has so far."""
         view = copy.copy(self)
         view._waits_for_all = True  # noqa: SLF001
@@ -223,7 +220,9 @@ class ReplicatedSource:
             await self._warnings(read, start_ns),
         )
 
-    async def _warnings(self, read: Collector[T], start_ns: int) -> tuple[str, ...]:
+    async def _warnings[T: Selection | WithWarnings[Any]](
+        self, read: Collector[T], start_ns: int
+    ) -> tuple[str, ...]:
         """Return warnings about absent ingesters, lost disks and wrong settings."""
         known, tenant, ahead_ns = self._ring.read_set(), read.tenant, self._ahead_ns
         warnings = known.warnings
@@ -244,7 +243,7 @@ class ReplicatedSource:
             warnings = (_partial_warning(read), *warnings)
         return warnings
 
-    async def _responses(
+    async def _responses[T: Selection | WithWarnings[Any]](
         self,
         call: Callable[[EntrySource], Awaitable[T]],
         tenant: str,
@@ -320,12 +319,12 @@ async def _fragments_of(
     return scoped(fragments), left_out
 
 
-def _losses_in(response: Selection | WithWarnings[object]) -> str:
+def _losses_in(response: Selection | WithWarnings[Any]) -> str:
     texts = response.missing if isinstance(response, Selection) else response.warnings
     return "; ".join(text.removeprefix(WARNING_PREFIX) for text in texts)
 
 
-def _reason_lost(read: Collector[T]) -> str:
+def _reason_lost[T: Selection | WithWarnings[Any]](read: Collector[T]) -> str:
     reason, affected = read.tracker.reason_lost(), read.affected()
     if affected is None:
         return reason
@@ -334,7 +333,7 @@ def _reason_lost(read: Collector[T]) -> str:
     return f"{reason}; they may hold entries of this tenant from {affected.since} on"
 
 
-def _partial_warning(read: Collector[T]) -> str:
+def _partial_warning[T: Selection | WithWarnings[Any]](read: Collector[T]) -> str:
     if (affected := read.affected()) is None:
         return f"{WARNING_PREFIX}entries may be missing: {read.tracker.reason_lost()}"
     since = "" if affected.is_everyone else f" from {affected.since} on"

@@ -7,7 +7,7 @@ loop.
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -23,10 +23,6 @@ from loki_py.errors import LokiError
 from loki_py.model.problems import listed
 from loki_py.model.refusals import Refusal, summed
 from loki_py.wire import messages as wire
-from loki_py.wire.messages import Header
-
-Q = TypeVar("Q")
-A = TypeVar("A")
 
 SURVEY_MARGIN_S = 1.0
 """An ingester may take this much longer than the processes that answer through it."""
@@ -34,7 +30,7 @@ SURVEY_MARGIN_S = 1.0
 _NOT_RELAYED = "it has not reported to any ingester that responds"
 
 
-class Surveyed(NamedTuple, Generic[A]):
+class Surveyed[A](NamedTuple):
     """The outcome of a survey.
 
     Attributes:
@@ -118,7 +114,7 @@ class StatusService:
         warnings = _warnings_of(absent, "streams there still count")
         return WithWarnings(max(counts.values()), warnings)
 
-    async def survey(self, topic: Topic[Q, A], question: Q) -> Surveyed[A]:
+    async def survey[Q, A](self, topic: Topic[Q, A], question: Q) -> Surveyed[A]:
         """Return the answers of all processes, ours included."""
         members, body = self._members(), msgspec.Raw(msgspec.json.encode(question))
         request = wire.Question(topic.name, body, topic.seconds_max, self.surveys.key)
@@ -161,7 +157,7 @@ class StatusService:
             errors |= {m.key: _NOT_RELAYED for m in relaying if m.key not in statuses}
         return Answers(statuses, errors)
 
-    async def _ask_all(
+    async def _ask_all[Header: msgspec.Struct](
         self,
         members: Sequence[ListedMember],
         method: str,

@@ -16,7 +16,7 @@ import zlib
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any, Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 import msgspec
 
@@ -27,10 +27,7 @@ from loki_py.base.time_units import NS_PER_S
 from loki_py.errors import LokiError
 from loki_py.ring.desc import InstanceDesc
 from loki_py.wire import messages as wire
-from loki_py.wire.messages import Header, encode_message
-
-Q = TypeVar("Q")
-A = TypeVar("A")
+from loki_py.wire.messages import encode_message
 
 CALL_S_MAX = 3.0
 """How long a status call waits, so that a member that hangs delays it little."""
@@ -48,7 +45,7 @@ RETRY_S = 1.0
 class Ask(Protocol):
     """Calls an ingester in another process. Raises: LokiError."""
 
-    def __call__(
+    def __call__[Header: msgspec.Struct](
         self,
         ingester: InstanceDesc,
         method: str,
@@ -59,7 +56,7 @@ class Ask(Protocol):
     ) -> Awaitable[Header]: ...
 
 
-class Topic(NamedTuple, Generic[Q, A]):
+class Topic[Q, A](NamedTuple):
     """A kind of question; the types are those that msgspec decodes."""
 
     name: str
@@ -90,7 +87,9 @@ class Surveys:
         # A reply that is meant for our former process must not match a new question.
         self._numbers = itertools.count(clock.now_ns())
 
-    def serve(self, topic: Topic[Q, A], handler: Callable[[Q], Awaitable[A]]) -> None:
+    def serve[Q, A](
+        self, topic: Topic[Q, A], handler: Callable[[Q], Awaitable[A]]
+    ) -> None:
         """Answer a topic. A process without a handler answers null."""
         decode = decoder_of(topic.question).decode
         self._handlers[topic.name] = lambda body: handler(decode(body))

@@ -158,7 +158,7 @@ class CallStream:
         finally:
             stream.cancel()  # which also ends the reader
 
-    async def _read_all(self, stream: Any, writing: "asyncio.Task[None]") -> None:
+    async def _read_all(self, stream: Any, writing: asyncio.Task[None]) -> None:
         reason = "unreachable: the connection was closed"
         try:
             with failures_of(self._instance_id):
@@ -189,7 +189,7 @@ async def serve_stream(
     serve: Callable[[Request], Awaitable[Response]],
     *,
     bytes_max: int,
-    stopping: "asyncio.Future[None]",
+    stopping: asyncio.Future[None],
 ) -> None:
     """Serve calls concurrently, until the caller ends the stream or the server stops.
 

@@ -7,7 +7,7 @@ event loop.
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from functools import lru_cache
-from typing import Any, Protocol, TypeAlias
+from typing import Any, Protocol
 
 import grpc
 import msgspec
@@ -41,7 +41,7 @@ from loki_py.wire.messages import (
 _PLACEMENTS_CACHED_MAX = 16
 _log = logger_of("grpc")
 
-Method: TypeAlias = Callable[[Any, memoryview], Any]
+type Method = Callable[[Any, memoryview], Any]
 """A call handler. It takes the header and payload of a request whose tenant was
 checked. It is a coroutine that returns a message or, for `STREAMED` methods, an
 asynchronous generator of messages."""

@@ -67,7 +67,7 @@ def failures_of(instance_id: str) -> Iterator[None]:
         raise
 
 
-def error_of_call(instance_id: str, error: "grpc.aio.AioRpcError") -> LokiError:
+def error_of_call(instance_id: str, error: grpc.aio.AioRpcError) -> LokiError:
     """Return the error for a failed call."""
     for key, value in error.trailing_metadata() or ():
         if key == names.ERROR_KEY:

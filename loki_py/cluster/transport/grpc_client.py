@@ -46,7 +46,7 @@ from loki_py.scan.spec import Scan
 from loki_py.wire import messages as wire
 from loki_py.wire.group_messages import encode_group
 from loki_py.wire.label_cache import LabelCache
-from loki_py.wire.messages import Header, decode_message, encode_message
+from loki_py.wire.messages import decode_message, encode_message
 from loki_py.wire.payloads import (
     decode_labels,
 )
@@ -175,7 +175,7 @@ class GrpcIngester:
                 request, timeout=timeout_s, metadata=[*self._callee, self._probed]
             )
 
-    async def ask(
+    async def ask[Header: msgspec.Struct](
         self, method: str, request: Any, kind: type[Header], timeout_s: float
     ) -> Header:
         """Make a status call; it is served even if our ring is outdated."""
@@ -312,7 +312,7 @@ class GrpcIngester:
                 raise
         return found
 
-    async def _unary(
+    async def _unary[Header: msgspec.Struct](
         self, method: str, request: Any, kind: type[Header]
     ) -> tuple[Header, memoryview]:
         call = self._response_to(method, encode_message(request), self._deadline_s)

@@ -1,7 +1,5 @@
 """Names and channel options that both ends of a call use."""
 
-from typing import TypeAlias
-
 CALLS_VERSION = 6
 """The newest version of this protocol, which a ring entry advertises. It is a part of
 the gRPC service's name, so a process cannot serve a call of a version that it lacks."""
@@ -54,7 +52,7 @@ METADATA_OPTION = "grpc.max_metadata_size", 64 << 10
 """For ports that clients use. gRPC's default of 8 KiB refuses large tokens at
 random."""
 
-Options: TypeAlias = list[tuple[str, int | str]]
+type Options = list[tuple[str, int | str]]
 
 
 def service_of(version: int) -> str:

@@ -1,11 +1,11 @@
 """The factory for gRPC channels and servers."""
 
 from collections.abc import Sequence
-from typing import Any, Protocol, TypeAlias
+from typing import Any, Protocol
 
 import grpc
 
-Options: TypeAlias = Sequence[tuple[str, Any]]
+type Options = Sequence[tuple[str, Any]]
 
 
 class Network(Protocol):
@@ -13,10 +13,10 @@ class Network(Protocol):
 
     def channel(
         self, address: str, credentials: Any, options: Options
-    ) -> "grpc.aio.Channel":
+    ) -> grpc.aio.Channel:
         """Return a channel that connects on demand; without credentials, no TLS."""
 
-    def server(self, options: Options, *, calls_max: int) -> "grpc.aio.Server":
+    def server(self, options: Options, *, calls_max: int) -> grpc.aio.Server:
         """Return a server that has no port yet."""
 
 
@@ -25,10 +25,10 @@ class TcpNetwork:
 
     def channel(
         self, address: str, credentials: Any, options: Options
-    ) -> "grpc.aio.Channel":
+    ) -> grpc.aio.Channel:
         if credentials is None:
             return grpc.aio.insecure_channel(address, options=options)
         return grpc.aio.secure_channel(address, credentials, options=options)
 
-    def server(self, options: Options, *, calls_max: int) -> "grpc.aio.Server":
+    def server(self, options: Options, *, calls_max: int) -> grpc.aio.Server:
         return grpc.aio.server(options=options, maximum_concurrent_rpcs=calls_max)

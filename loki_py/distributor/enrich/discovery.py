@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Sequence
 from operator import attrgetter
-from typing import TypeAlias
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -16,7 +15,7 @@ from loki_py.distributor.streams import SEVERITY_NUMBER, ResolvedStream
 from loki_py.model.batch import EntryBatch, with_names_as_columns
 from loki_py.model.levels import DETECTED_LEVEL
 
-Strings: TypeAlias = pa.LargeStringArray
+type Strings = pa.LargeStringArray
 
 
 def with_levels(

@@ -6,7 +6,6 @@ entry has. Labels are searched first, then metadata, then the line as JSON or lo
 
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
-from typing import TypeAlias
 
 import numpy as np
 import polars as pl
@@ -22,8 +21,8 @@ from loki_py.logql.stages.stage import Hints, Wants
 from loki_py.model.batch import EntryBatch, null_mask_of, with_names_as_columns
 from loki_py.model.labels import NAME_PATTERN, LabelSet, quote
 
-Strings: TypeAlias = pa.LargeStringArray
-Fields: TypeAlias = Mapping[str, Sequence[str]]
+type Strings = pa.LargeStringArray
+type Fields = Mapping[str, Sequence[str]]
 
 
 class GenericFields:

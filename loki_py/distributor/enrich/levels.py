@@ -56,11 +56,11 @@ class LevelDetector:
 
     def levels_of(
         self,
-        line: "pa.LargeStringArray",
-        stated: "pa.LargeStringArray | None" = None,
+        line: pa.LargeStringArray,
+        stated: pa.LargeStringArray | None = None,
         *,
         is_default: bool = False,
-    ) -> "pa.LargeStringArray":
+    ) -> pa.LargeStringArray:
         """Return the level of each line.
 
         Args:

@@ -12,7 +12,7 @@ docs/formats/claims.md.
 
 import math
 from collections.abc import Mapping
-from typing import Annotated, TypeAlias
+from typing import Annotated
 
 import msgspec
 
@@ -28,7 +28,7 @@ MARGIN_NS_MIN = 10 * MINUTE_NS
 STEP_NS = 5 * MINUTE_NS
 """Claims are multiples of this."""
 
-Claims: TypeAlias = Mapping[str, int]
+type Claims = Mapping[str, int]
 """By tenant, a lower bound of the timestamps that only ingesters may have."""
 
 
@@ -47,7 +47,7 @@ def decode_header(value: bytes) -> ClaimsHeader:
     """Return a stored header; one that this program cannot read vouches for nothing."""
     try:
         header = decoder_of(ClaimsHeader).decode(value)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return UNVOUCHED
     return header if header.version == VERSION else UNVOUCHED
 

@@ -6,7 +6,7 @@ from contextlib import closing, contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from botocore.exceptions import ClientError
 
@@ -28,7 +28,6 @@ from loki_py.storage.s3.codes import BUSY_CODES, MISSING_CODES
 
 TRIES_MAX = 3
 
-T = TypeVar("T")
 
 _PASSING_CODES = BUSY_CODES | {
     "ExpiredToken",
@@ -132,7 +131,7 @@ def _time_of(found: Any) -> int:
     return unix_ns_of(found["LastModified"])
 
 
-def _retried(request: Callable[[], T], *, accepts_gzip: bool = False) -> T:
+def _retried[T](request: Callable[[], T], *, accepts_gzip: bool = False) -> T:
     token = _accepts_gzip.set(accepts_gzip)
     try:
         for failures in range(TRIES_MAX - 1):

@@ -168,7 +168,7 @@ def _binary_message(line: str) -> str:
     """Decode a message with control bytes, which journalctl prints as numbers."""
     try:
         return bytes(msgspec.json.decode(line)["MESSAGE"]).decode(errors="replace")
-    except (msgspec.DecodeError, KeyError, TypeError, ValueError):
+    except msgspec.DecodeError, KeyError, TypeError, ValueError:
         return line
 
 

@@ -48,11 +48,11 @@ class FileContext:
         *,
         is_live: bool = False,
         is_pushed: bool = False,
-    ) -> "FileContext":
+    ) -> FileContext:
         times = FileTimes(TimeContext(options, notes, modified_ns))
         return cls(times, is_live, is_pushed)
 
-    def with_options(self, options: FileOptions) -> "FileContext":
+    def with_options(self, options: FileOptions) -> FileContext:
         """Return the state for decoding the file anew, with other options."""
         context = replace(self.times.context, options=options)
         return replace(self, times=FileTimes(context))
@@ -105,7 +105,7 @@ def _when_decided(
             may_wait = sum(each.estimated_size() for each in held) < LOOKAHEAD_BYTES_MAX
             if file.is_live or decoder.is_decided(batch) or not may_wait:
                 yield from (held.popleft() for _ in range(len(held)))
-    except (Unreadable, OSError):
+    except Unreadable, OSError:
         yield from held
         raise
     yield from held

@@ -195,7 +195,7 @@ def _table_of(
     """Return a row for each row or empty line, and which of them had to be repaired."""
     repaired: dict[int, list[list[str]]] = {}
 
-    def on_invalid(row: "pyarrow.csv.InvalidRow") -> str:
+    def on_invalid(row: pyarrow.csv.InvalidRow) -> str:
         repaired[row.number - 1] = _repaired_rows(row.text, layout)
         return "skip"
 

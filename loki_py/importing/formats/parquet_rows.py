@@ -42,7 +42,7 @@ def parquet_tables(file: BinaryIO, notes: Notes) -> Iterator[pl.DataFrame]:
         raise Unreadable(f"its Parquet data is damaged: {error}") from None
 
 
-def _plain(column: "pa.Array") -> pl.Series:
+def _plain(column: pa.Array) -> pl.Series:
     if pa.types.is_timestamp(column.type):
         # Polars knows only named zones, not offsets such as `+05:30`.
         is_named = not column.type.tz or "/" in column.type.tz

@@ -72,7 +72,7 @@ class RecordTimes:
     @classmethod
     def of(
         cls, syntax: RecordSyntax, sample: pl.Series, file: FileContext
-    ) -> "RecordTimes | None":
+    ) -> RecordTimes | None:
         """Return a reader for records like these; None if they have no time field."""
         given = _given_names(file)
         main = time_field_of(syntax.columns_of(sample.head(SAMPLE_ROWS)), file, given)

@@ -120,7 +120,7 @@ class _Rows:
     level: str | None
 
     @classmethod
-    def of(cls, sample: pl.DataFrame, file: FileContext) -> "_Rows":
+    def of(cls, sample: pl.DataFrame, file: FileContext) -> _Rows:
         options, recognized = file.options, file.notes.recognized
         serial_dates = serial_dates_of(sample, options.time_field)
         columns = columns_of(_as_text(sample, serial_dates))

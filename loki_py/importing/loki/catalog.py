@@ -88,7 +88,7 @@ class ChunkCatalog:
     selection: ImportSelection
     problems: dict[str, str] = field(default_factory=dict)
     warnings: list[str] = field(default_factory=list)
-    _chunks: "defaultdict[tuple[str, int], array[int]]" = field(
+    _chunks: defaultdict[tuple[str, int], array[int]] = field(
         default_factory=lambda: defaultdict(partial(array, "Q"))
     )
 

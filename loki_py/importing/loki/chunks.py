@@ -148,7 +148,9 @@ def _decoded(
     )
     if not is_valid:
         raise Unreadable("its entries are not in a known format")
-    table, line = map(copied_texts, texts[::2], texts[1::2], (symbols_count, count))
+    table, line = map(
+        copied_texts, texts[::2], texts[1::2], (symbols_count, count), strict=True
+    )
     # After a delete, Loki leaves out-of-range symbol indices and reads them as "".
     table = pa.concat_arrays([table, _NO_TEXT])
     pair = pair[: 3 * pairs].reshape(-1, 3).astype(np.int64)

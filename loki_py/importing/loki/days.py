@@ -94,7 +94,7 @@ def _chunks_of(
 
 def _downloads_of(
     reader: ChunkReader, day: DayChunks
-) -> Iterator[tuple[ChunkRef, "Future[bytes]"]]:
+) -> Iterator[tuple[ChunkRef, Future[bytes]]]:
     started: deque[tuple[ChunkRef, Future[bytes]]] = deque()
     with ThreadPoolExecutor(DOWNLOADS_MAX, thread_name_prefix="download") as pool:
         for ref in day.refs():

@@ -88,5 +88,5 @@ def zone_named(name: str) -> tzinfo | None:
     key = _CHANGING_ZONES.get(name, name)
     try:
         return ZoneInfo(key) if "/" in key else _ZONES.get(name)
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         return None

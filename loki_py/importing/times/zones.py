@@ -43,7 +43,7 @@ class LocalTimes:
     numbers: Ints
     direction: int
 
-    def take(self, rows: Ints | Mask) -> "LocalTimes":
+    def take(self, rows: Ints | Mask) -> LocalTimes:
         return LocalTimes(self.seconds[rows], self.numbers[rows], self.direction)
 
 
@@ -65,7 +65,7 @@ class ZoneReader:
     stated_s: set[int] = field(default_factory=set)
     assumed_s: set[int] = field(default_factory=set)
     _trusts_doubtful: bool | None = None
-    _clocks: dict[tzinfo | None, "_WallClock"] = field(default_factory=dict)
+    _clocks: dict[tzinfo | None, _WallClock] = field(default_factory=dict)
 
     def offsets_s(self, stamps: pl.DataFrame, local: LocalTimes) -> Ints:
         """Return the offsets; raise Contradiction for an ambiguous abbreviation."""
@@ -237,7 +237,7 @@ class _WallClock:
         self._last_s, self._has_turned = int(local.seconds[-1]), bool(is_after[-1])
         days = local.seconds // DAY_S
         for day, row in zip(*np.unique(days[is_twice], return_index=True), strict=True):
-            self._doubtful_days.setdefault(day, int(local.numbers[is_twice][row]))
+            self._doubtful_days.setdefault(int(day), int(local.numbers[is_twice][row]))
         self._doubtful_days |= dict.fromkeys(np.unique(days[is_turn]).tolist())
         return is_after
 

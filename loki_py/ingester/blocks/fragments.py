@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
-from typing import TypeVar
 
 import numpy as np
 
@@ -18,8 +17,6 @@ from loki_py.scan.fragments import Fragment, ScopedFragment
 from loki_py.scan.hot_fragments import FlushScan, HotFragment
 from loki_py.scan.scopes import ALWAYS, Scope, Spans
 from loki_py.scan.spec import Columns, ReadStats, Scan, Skipped
-
-T = TypeVar("T")
 
 SIZE_FOR_LINES = PartSize("line_bytes", 16 << 20)
 """The target fragment size for scans that read lines; one block may exceed it."""
@@ -150,7 +147,7 @@ class BlockFragment(HotFragment):
         found = self._read(lambda rows: rows.times(columns, stats), stats)
         return None if found is None else [found]
 
-    def _read(self, read: Callable[[BlockRows], T], stats: ReadStats) -> T:
+    def _read[T](self, read: Callable[[BlockRows], T], stats: ReadStats) -> T:
         scan, before = self.scan, _touched_bytes(stats)
         try:
             found = read(scan.local.file.rows(self.part, scan.streams, scan.numbers))

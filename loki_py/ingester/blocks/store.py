@@ -473,7 +473,7 @@ def _was_replaced(local: LocalFile) -> bool:
     """
     try:
         found = open_file(local.path).file
-    except (FileNotFoundError, CorruptData):
+    except FileNotFoundError, CorruptData:
         return False
     return found.id != local.file.id or (local.is_damaged and found.is_intact())
 

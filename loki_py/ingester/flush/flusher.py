@@ -21,7 +21,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
 from itertools import pairwise
 from pathlib import Path
-from typing import BinaryIO, NamedTuple, TypeAlias
+from typing import BinaryIO, NamedTuple
 
 import numpy as np
 
@@ -162,10 +162,10 @@ class WrittenPacks(NamedTuple):
     damage: Mapping[int, str]
 
 
-Put: TypeAlias = Callable[[str, bytes | Path], None]
+type Put = Callable[[str, bytes | Path], None]
 """Uploads an object, like `ObjectStore.put`."""
 
-WriteElsewhere: TypeAlias = Callable[[PackJob, Path, Put], WrittenPacks | None]
+type WriteElsewhere = Callable[[PackJob, Path, Put], WrittenPacks | None]
 """`Flusher.write_packs` in other processes; returns None if they cannot do it."""
 
 

@@ -38,7 +38,7 @@ class HeadSection:
         self,
         batches: Sequence[EntryBatch],
         unordered: Refs,
-        earlier: "Sequence[HeadSection]",
+        earlier: Sequence[HeadSection],
         *,
         is_closed: bool,
     ) -> None:
@@ -81,7 +81,8 @@ class HeadSection:
         return unique, len(rows) - len(unique)
 
     def times_of(self, rows: Rows) -> Rows:
-        return joined_arrays([batch.timestamp_ns for batch in self.batches]).take(rows)
+        times: Rows = joined_arrays([batch.timestamp_ns for batch in self.batches])
+        return times.take(rows)
 
     def take(self, rows: Rows, columns: Columns) -> list[EntryBatch]:
         """Return the rows at these ascending positions, split by source batch."""

@@ -205,7 +205,7 @@ class _Append(NamedTuple):
     header: SegmentHeader
     buffers: list[Buffer]
     bytes: int
-    done: "asyncio.Future[None]"
+    done: asyncio.Future[None]
 
 
 _SEGMENT_OF = attrgetter("header.number")
@@ -320,7 +320,7 @@ class Log:
         if self._stopping:
             raise NotReady("the write-ahead log is stopping")
 
-    def append(self, record: WalRecord) -> "asyncio.Future[None]":
+    def append(self, record: WalRecord) -> asyncio.Future[None]:
         """Return an awaitable that is done once the record is on disk.
 
         Awaiting it raises DurabilityFailed if the record may not be durable.

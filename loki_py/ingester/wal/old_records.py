@@ -69,9 +69,9 @@ class EntriesRecord:
     tenant: str
     ref: Refs
     timestamp_ns: Timestamps
-    line: "pa.LargeStringArray"
-    metadata: Mapping[str, "pa.LargeStringArray"]
-    metadata_rest: "pa.MapArray | None"
+    line: pa.LargeStringArray
+    metadata: Mapping[str, pa.LargeStringArray]
+    metadata_rest: pa.MapArray | None
 
 
 def decode_series(payload: Buffer) -> SeriesRecord:
@@ -141,9 +141,7 @@ def decode_entries(payload: Buffer) -> EntriesRecord:
     )
 
 
-def _record_batch(
-    payload: Buffer, offset: int, schema: "pa.Schema"
-) -> "pa.RecordBatch":
+def _record_batch(payload: Buffer, offset: int, schema: pa.Schema) -> pa.RecordBatch:
     message = pa.py_buffer(payload).slice(offset)
     try:
         return pa.ipc.read_record_batch(message, schema)
@@ -152,7 +150,7 @@ def _record_batch(
 
 
 @lru_cache(maxsize=_SCHEMAS_CACHED_MAX)
-def _schema_of(names: tuple[str, ...], *, has_rest: bool) -> "pa.Schema":
+def _schema_of(names: tuple[str, ...], *, has_rest: bool) -> pa.Schema:
     fields = [
         pa.field("ref", pa.uint32()),
         pa.field("timestamp", pa.int64()),

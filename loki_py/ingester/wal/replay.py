@@ -16,7 +16,6 @@ import os
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TypeAlias
 
 import pyarrow as pa
 
@@ -62,7 +61,7 @@ class ReplayStats:
     reasons: list[str] = field(default_factory=list)
 
 
-Replayed: TypeAlias = Decoded | SegmentRef
+type Replayed = Decoded | SegmentRef
 """An item that `replay` yields: a record, or a `SegmentRef` that ends a segment."""
 
 
@@ -99,7 +98,7 @@ def quarantined_copies(folder: Path) -> list[Path]:
     return sorted((folder / QUARANTINE_FOLDER).glob("*.bytes"))
 
 
-def _seed_of(segment: "pa.Buffer") -> int | None:
+def _seed_of(segment: pa.Buffer) -> int | None:
     try:
         return decode_header(segment).seed
     except CorruptData:
@@ -107,7 +106,7 @@ def _seed_of(segment: "pa.Buffer") -> int | None:
 
 
 def _records_of(
-    path: Path, segment: "pa.Buffer", stats: ReplayStats
+    path: Path, segment: pa.Buffer, stats: ReplayStats
 ) -> Iterator[Decoded]:
     stats.segments += 1
     stats.bytes += len(segment)
@@ -133,7 +132,7 @@ def _records_of(
         yield record
 
 
-def _mapped(path: Path) -> "pa.Buffer":
+def _mapped(path: Path) -> pa.Buffer:
     if path.stat().st_size == 0:
         return pa.py_buffer(b"")  # nothing to map
     mapped = MappedFile(path)
@@ -142,7 +141,7 @@ def _mapped(path: Path) -> "pa.Buffer":
 
 
 def _quarantine(
-    path: Path, segment: "pa.Buffer", damage: DamagedRange, stats: ReplayStats
+    path: Path, segment: pa.Buffer, damage: DamagedRange, stats: ReplayStats
 ) -> None:
     length = damage.end - damage.offset
     if damage.torn:

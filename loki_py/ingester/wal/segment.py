@@ -22,7 +22,6 @@ Invariants:
 import struct
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import TypeAlias
 
 import pyarrow as pa
 
@@ -60,7 +59,7 @@ _COPY_BYTES = _HEADER.size + _CRC.size
 _COPIES = 2
 SEGMENT_HEADER_BYTES = _COPIES * _COPY_BYTES
 
-Decoded: TypeAlias = GroupBatch | SeriesRecord | EntriesRecord
+type Decoded = GroupBatch | SeriesRecord | EntriesRecord
 
 _DECODERS: dict[int, Callable[[Buffer], Decoded]] = {
     RecordKind.GROUP: decode_group_record,
@@ -113,7 +112,7 @@ def decode_header(buffer: Buffer) -> SegmentHeader:
         )
     try:
         return _decode_copy(buffer, 0)
-    except (BadMagic, BadChecksum):
+    except BadMagic, BadChecksum:
         return _decode_copy(buffer, _COPY_BYTES)
 
 

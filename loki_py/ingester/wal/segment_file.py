@@ -75,7 +75,7 @@ def is_covered(folder: Path, ref: SegmentRef) -> bool:
             if ref.crc is not None:
                 file.seek(0)
                 return crc32c(file.read()) == ref.crc
-    except (FileNotFoundError, CorruptData):
+    except FileNotFoundError, CorruptData:
         return False
     return header.seed == ref.seed and size_bytes <= ref.size_bytes
 

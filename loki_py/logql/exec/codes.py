@@ -1,7 +1,6 @@
 """Assign integer codes to the distinct values of one column, or of several."""
 
 from collections.abc import Iterable
-from typing import TypeAlias
 
 import numpy as np
 import polars as pl
@@ -9,7 +8,7 @@ import pyarrow.compute as pc
 
 from loki_py.model.results import Indices
 
-Codes: TypeAlias = tuple[Indices, int]
+type Codes = tuple[Indices, int]
 """An integer code for each row, and an exclusive upper bound on the codes.
 
 Two rows have the same code if they have the same value.

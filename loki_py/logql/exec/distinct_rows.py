@@ -27,7 +27,7 @@ class DistinctRows:
     @classmethod
     def of(
         cls, batch: EntryBatch, *, apart: npt.NDArray[np.bool_] | None = None
-    ) -> "DistinctRows":
+    ) -> DistinctRows:
         """Group the rows of a batch by stream, metadata and fields.
 
         The batch has fields instead of lines.
@@ -52,9 +52,7 @@ class DistinctRows:
         return cls(batch.take(first), group)
 
     @classmethod
-    def of_rollups(
-        cls, streams: Sequence[LabelSet], rollups: Rollups
-    ) -> "DistinctRows":
+    def of_rollups(cls, streams: Sequence[LabelSet], rollups: Rollups) -> DistinctRows:
         """Group rollups by stream and metadata; the entries get empty lines."""
         kinds = int(rollups.kind.max(initial=0)) + 1
         codes = (rollups.stream.astype(np.int64), len(streams)), (rollups.kind, kinds)
@@ -84,7 +82,7 @@ class DistinctRows:
         return rows, at[rows]
 
 
-def _codes_of(column: "pa.Array") -> Codes:
+def _codes_of(column: pa.Array) -> Codes:
     if column.type == pa.uint8():
         numbers = numbers_of(column, np.uint8)
         return numbers, int(numbers.max()) + 1

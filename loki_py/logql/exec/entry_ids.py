@@ -61,7 +61,7 @@ def parse_entry_id(text: str) -> EntryId:
 def ids_of(batch: EntryBatch) -> list[str]:
     """Return the id of each entry, as text; the batch must have all columns."""
     digests = _digests_of(batch).astype(">u8").tobytes().hex(" ", 8).split()
-    return [*map("{}-{}".format, batch.timestamp_ns.tolist(), digests)]
+    return [*map("{}-{}".format, batch.timestamp_ns.tolist(), digests, strict=True)]
 
 
 def _digests_of(batch: EntryBatch) -> Hashes:
@@ -81,16 +81,14 @@ def _digests_of(batch: EntryBatch) -> Hashes:
     return digests
 
 
-def _pairs_of(
-    names: Hashes, values: "pa.Array", *, counts_empty: bool = False
-) -> Hashes:
+def _pairs_of(names: Hashes, values: pa.Array, *, counts_empty: bool = False) -> Hashes:
     values = values.cast(pa.large_string()).fill_null("")
     mixed = (names * _SPREAD ^ _hashes_of(values)) * _SPREAD
     is_counted = counts_empty | (value_bytes_of(values) > 0)
     return np.where(is_counted, mixed ^ mixed >> _HALF, np.uint64(0))
 
 
-def _hashes_of(values: "pa.Array") -> Hashes:
+def _hashes_of(values: pa.Array) -> Hashes:
     strings, count = buffers_of(values.cast(pa.large_string())), len(values)
     (hashes,) = run("hash_strings", count, *strings, Output(np.uint64, count))
     return hashes.copy()

@@ -63,7 +63,7 @@ class ExportEvaluator:
         self,
         query: ast.LogQuery,
         columns: Sequence[Column],
-        send: "Callable[[pa.RecordBatch], None]",
+        send: Callable[[pa.RecordBatch], None],
     ) -> None:
         self._query, self._columns, self._send = query, columns, send
         self._schema = schema_of(columns)
@@ -96,7 +96,7 @@ class ExportEvaluator:
             shapes=shapes if stages else None,
         )
 
-    def map(self, batch: EntryBatch) -> "list[pa.RecordBatch]":
+    def map(self, batch: EntryBatch) -> list[pa.RecordBatch]:
         """Return the rows that survive; thread-safe."""
         table = self._tables.of(batch.streams)
         rows_max = batch_rows_of(self._columns)
@@ -109,14 +109,14 @@ class ExportEvaluator:
         )
         return [self._batch_of(frame) for _, frame in frames if len(frame)]
 
-    def add(self, partial: "list[pa.RecordBatch]") -> None:
+    def add(self, partial: list[pa.RecordBatch]) -> None:
         for batch in partial:
             self._send(batch)
 
-    def bytes_of(self, partial: "list[pa.RecordBatch]") -> int:
+    def bytes_of(self, partial: list[pa.RecordBatch]) -> int:
         return sum(batch.nbytes for batch in partial)
 
-    def _batch_of(self, frame: Frame) -> "pa.RecordBatch":
+    def _batch_of(self, frame: Frame) -> pa.RecordBatch:
         arrays = [
             _OF_ENTRIES[name](frame) if label is None else _label_of(frame, label)
             for name, label in self._columns
@@ -124,7 +124,7 @@ class ExportEvaluator:
         return pa.record_batch(arrays, self._schema)
 
 
-def samples_of(matrix: Matrix, columns: Sequence[Column]) -> "Iterator[pa.RecordBatch]":
+def samples_of(matrix: Matrix, columns: Sequence[Column]) -> Iterator[pa.RecordBatch]:
     """Yield the result of a metric query, ordered by series."""
     series = np.arange(len(matrix.labels)).repeat(np.diff(matrix.offsets))
     own = {
@@ -149,12 +149,12 @@ def samples_of(matrix: Matrix, columns: Sequence[Column]) -> "Iterator[pa.Record
         yield pa.record_batch(arrays, schema_of(columns))
 
 
-def _label_of(frame: Frame, name: str) -> "pa.LargeStringArray":
+def _label_of(frame: Frame, name: str) -> pa.LargeStringArray:
     values = frame.error_details if name == ERROR_DETAILS else frame.value(name)
     return pa.nulls(len(frame), TEXT_TYPE) if values is None else _texts_of(values)
 
 
-def _other_labels_of(frame: Frame) -> "pa.MapArray":
+def _other_labels_of(frame: Frame) -> pa.MapArray:
     """Return structured metadata, parsed labels and errors."""
     errors = {ERROR: frame.error, ERROR_DETAILS: frame.error_details}
     parts = []
@@ -167,11 +167,11 @@ def _other_labels_of(frame: Frame) -> "pa.MapArray":
     return map_of_pairs(parts, len(frame))
 
 
-def _texts_of(values: pl.Series) -> "pa.LargeStringArray":
+def _texts_of(values: pl.Series) -> pa.LargeStringArray:
     return values.cast(pl.String).to_arrow(compat_level=pl.CompatLevel.oldest())
 
 
-_OF_ENTRIES: "Mapping[str, Callable[[Frame], pa.Array]]" = {
+_OF_ENTRIES: Mapping[str, Callable[[Frame], pa.Array]] = {
     TIMESTAMP: lambda frame: pa.array(frame.timestamp_ns, TIME_TYPE),
     LINE: lambda frame: _texts_of(frame.lines),
     LABELS: lambda frame: map_of_labels(*stream_labels(frame)),

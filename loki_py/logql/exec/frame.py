@@ -3,7 +3,6 @@
 from collections.abc import Collection, Iterator
 from copy import copy
 from itertools import chain
-from typing import TypeAlias
 
 import numpy as np
 import numpy.typing as npt
@@ -21,8 +20,8 @@ from loki_py.model.batch import (
     null_mask_of,
 )
 
-Mask: TypeAlias = npt.NDArray[np.bool_]
-Rows: TypeAlias = npt.NDArray[np.int64]
+type Mask = npt.NDArray[np.bool_]
+type Rows = npt.NDArray[np.int64]
 
 ERROR = "__error__"
 ERROR_DETAILS = "__error_details__"
@@ -234,7 +233,7 @@ class Frame:
         """Return the bytes of template output, except for the label `name`."""
         return sum(self.made.values()) - self.made.get(name, 0)
 
-    def copy(self) -> "Frame":
+    def copy(self) -> Frame:
         """Return an equal frame that can be changed independently."""
         clone = copy(self)
         for name in (

@@ -8,15 +8,14 @@ however many windows contain them.
 
 from dataclasses import dataclass
 from functools import cached_property
-from typing import TypeAlias
 
 import numpy as np
 import numpy.typing as npt
 
 from loki_py.base.time_units import NS_PER_S
 
-Ints: TypeAlias = npt.NDArray[np.int64]
-Fields: TypeAlias = tuple[npt.NDArray[np.float64], ...]
+type Ints = npt.NDArray[np.int64]
+type Fields = tuple[npt.NDArray[np.float64], ...]
 
 EDGES_MAX = 1 << 20
 """The maximum number of buckets for which `Windows.edges_ns` is computed.
@@ -124,7 +123,7 @@ class Windows:
         return 2 * (self._whole - steps_back) + second
 
     @cached_property
-    def edges_ns(self) -> "Ints | None":
+    def edges_ns(self) -> Ints | None:
         """The bucket edges; None if buckets are too many, uneven or not contiguous.
 
         Bucket k holds the times in (edges[k], edges[k + 1]].

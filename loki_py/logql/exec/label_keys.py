@@ -13,7 +13,7 @@ process, and parts of a label set can be hashed separately.
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain, count, filterfalse
-from typing import Any, NamedTuple, TypeAlias, overload
+from typing import Any, NamedTuple, overload
 
 import numpy as np
 import numpy.typing as npt
@@ -27,8 +27,8 @@ from loki_py.logql.stages.label_cells import Cells, Numbers
 from loki_py.model.batch import bytes_of, null_mask_of, offsets_of
 from loki_py.model.results import Indices, Labels
 
-Key: TypeAlias = bytes
-Hashes: TypeAlias = npt.NDArray[np.uint64]
+type Key = bytes
+type Hashes = npt.NDArray[np.uint64]
 
 _ESCAPES = (("\1", "\1\2"), ("\0", "\1\1"))
 
@@ -104,14 +104,14 @@ class KeyedLabels(Sequence[Labels]):
     @overload
     def __getitem__(self, at: int) -> Labels: ...
     @overload
-    def __getitem__(self, at: slice) -> "KeyedLabels": ...
-    def __getitem__(self, at: int | slice) -> "Labels | KeyedLabels":
+    def __getitem__(self, at: slice) -> KeyedLabels: ...
+    def __getitem__(self, at: int | slice) -> Labels | KeyedLabels:
         """Return a label set, or several."""
         if isinstance(at, slice):
             return KeyedLabels(self.keys[at])
         return labels_of(self.keys[at])
 
-    def take(self, positions: Indices) -> "KeyedLabels":
+    def take(self, positions: Indices) -> KeyedLabels:
         return KeyedLabels([*map(self.keys.__getitem__, positions.tolist())])
 
 
@@ -128,14 +128,14 @@ class LabelPart(NamedTuple):
     values: pl.Series
 
     @classmethod
-    def of_cells(cls, cells: Cells) -> "LabelPart":
+    def of_cells(cls, cells: Cells) -> LabelPart:
         row, name = map(np.ascontiguousarray, (cells.row, cells.name))
         return cls(cells.names, row, name, cells.values)
 
     @classmethod
     def of_columns(
         cls, names: Sequence[str], joined: pl.Series, rows: Indices | None = None
-    ) -> "LabelPart":
+    ) -> LabelPart:
         """Build a part from label columns, for the given rows (default: all).
 
         Args:
@@ -200,7 +200,7 @@ def row_keys(rows_count: int, parts: Sequence[LabelPart]) -> list[Key]:
     return packed.tobytes().split(b"\xff")[:-1]
 
 
-def _contiguous(values: pl.Series) -> "pa.LargeStringArray":
+def _contiguous(values: pl.Series) -> pa.LargeStringArray:
     return values.rechunk().to_arrow(compat_level=pl.CompatLevel.oldest())
 
 

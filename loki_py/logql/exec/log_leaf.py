@@ -3,7 +3,7 @@
 import functools
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -64,7 +64,7 @@ _PARSED_COPIES = 6
 _FRAME_ROWS_MAX = 10_000
 """The maximum number of result rows that go through the whole pipeline at once."""
 
-LabelSets: TypeAlias = tuple[Sequence[Labels], Rows]
+type LabelSets = tuple[Sequence[Labels], Rows]
 """Distinct label sets, and each row's index in them."""
 
 
@@ -412,7 +412,7 @@ def _named(
 
 def _lines_of(
     frames: Sequence[Frame], batch: EntryBatch, rows: Rows
-) -> "pa.LargeStringArray":
+) -> pa.LargeStringArray:
     """Return the lines of `rows`; take them from `batch` if frames have no lines."""
     if frames[0].line is None:
         stored = batch.line

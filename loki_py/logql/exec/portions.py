@@ -1,13 +1,10 @@
 """Evaluate a batch whole, or in portions if template output is too large."""
 
 from collections.abc import Callable, Iterator
-from typing import TypeVar
 
 from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.logql.template.bounds import TemplatesTooLarge
 from loki_py.model.batch import EntryBatch
-
-T = TypeVar("T")
 
 PARSED_BYTES_MAX = 1 << 20
 """All fields are extracted from about this many bytes of lines at once."""
@@ -22,7 +19,7 @@ def parsed_rows_of(batch: EntryBatch) -> int:
     return max(len(batch) * PARSED_BYTES_MAX // (size_bytes + 1), 1)
 
 
-def in_portions(
+def in_portions[T](
     batch: EntryBatch, evaluated: Callable[[EntryBatch], T], *, rows_max: int = 0
 ) -> Iterator[tuple[int, T]]:
     """Yield the first row of each portion and its result, in order.

@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import islice, pairwise
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import numpy as np
 import polars as pl
@@ -194,7 +194,7 @@ def joined(partials: Sequence[RangePartial]) -> RangePartial:
     return RangePartial(labels, block, matched, next(failures, None))
 
 
-Samples: TypeAlias = Callable[[Frame], Floats]
+type Samples = Callable[[Frame], Floats]
 """A function that returns each row's sample value; may drop rows and set errors."""
 
 

@@ -6,7 +6,6 @@ counts; where a count is 0, the values in the other arrays are ignored.
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TypeAlias
 
 import numpy as np
 
@@ -15,7 +14,7 @@ from loki_py.logql.ast import RangeFunction, VectorFunction
 from loki_py.logql.exec.grid import Fields, Ints
 from loki_py.model.results import Floats
 
-Fold: TypeAlias = Callable[[Ints, int, Fields], Fields]
+type Fold = Callable[[Ints, int, Fields], Fields]
 
 
 @dataclass(frozen=True, slots=True)

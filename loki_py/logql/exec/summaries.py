@@ -62,7 +62,7 @@ class SampleBlock:
     fields: Fields
 
     @classmethod
-    def joined(cls, blocks: Sequence["SampleBlock"]) -> "SampleBlock":
+    def joined(cls, blocks: Sequence[SampleBlock]) -> SampleBlock:
         """Concatenate one or more blocks that use the same series numbers."""
         if len(blocks) == 1:
             return blocks[0]

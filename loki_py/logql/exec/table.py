@@ -42,7 +42,7 @@ class StepTable:
     @classmethod
     def of_points(
         cls, keys: Sequence[Key], steps_count: int, cell: Ints, value: Floats
-    ) -> "StepTable":
+    ) -> StepTable:
         """Build a table from points in any order; see `cells`."""
         order = cell.argsort(kind="stable")
         series, step = np.divmod(cell[order], steps_count)
@@ -50,7 +50,7 @@ class StepTable:
         return table.without_empty_series()
 
     @classmethod
-    def constant(cls, value: float, steps_count: int) -> "StepTable":
+    def constant(cls, value: float, steps_count: int) -> StepTable:
         """Return one series without labels that always has the value."""
         zero, length = np.zeros(1, np.int64), np.array([steps_count])
         return cls([b""], steps_count, zero, zero, length, np.array([value], float))
@@ -65,22 +65,22 @@ class StepTable:
         """
         return group[self.series] * self.steps_count + self.start
 
-    def filter(self, keep: Mask) -> "StepTable":
+    def filter(self, keep: Mask) -> StepTable:
         """Return a table with only the runs in the mask `keep`."""
         return self if keep.all() else self._runs(keep).without_empty_series()
 
-    def without_empty_series(self) -> "StepTable":
+    def without_empty_series(self) -> StepTable:
         is_used = np.bincount(self.series, minlength=len(self)) > 0
         if is_used.all():
             return self
         keys = list(compress(self.keys, is_used.tolist()))
         return replace(self, keys=keys, series=(is_used.cumsum() - 1)[self.series])
 
-    def _runs(self, which: Ints | Mask) -> "StepTable":
+    def _runs(self, which: Ints | Mask) -> StepTable:
         places = self.series[which], self.start[which], self.length[which]
         return StepTable(self.keys, self.steps_count, *places, self.value[which])
 
-    def points(self) -> "StepTable":
+    def points(self) -> StepTable:
         """Return the table with every run expanded into runs of a single step.
 
         Raises: LimitExceeded if there are more than VALUES_MAX points.
@@ -93,7 +93,7 @@ class StepTable:
         table = self._runs(run)
         return replace(table, start=table.start + within, length=np.ones_like(run))
 
-    def reordered(self, rank: Ints) -> "StepTable":
+    def reordered(self, rank: Ints) -> StepTable:
         """Return the table with each series at the position of its rank."""
         if (rank[1:] > rank[:-1]).all():
             return self
@@ -101,11 +101,11 @@ class StepTable:
         table = self._runs(rank[self.series].argsort(kind="stable"))
         return replace(table, keys=keys, series=rank[table.series])
 
-    def sorted(self) -> "StepTable":
+    def sorted(self) -> StepTable:
         """Return the series in label order."""
         return self.reordered(ranks_of(self.keys))
 
-    def greatest(self, count: int) -> "StepTable":
+    def greatest(self, count: int) -> StepTable:
         """Return the series of the `count` label sets whose points sum highest."""
         numbers: dict[Key, int] = {}
         number = numbered(self.keys, numbers)[self.series]
@@ -113,7 +113,7 @@ class StepTable:
             sums = np.bincount(number, np.abs(self.value) * self.length, len(numbers))
         return self.filter(np.isin(number, (-sums).argsort(kind="stable")[:count]))
 
-    def distinct(self) -> "StepTable":
+    def distinct(self) -> StepTable:
         """Return the table as single points, with series of equal labels merged.
 
         Raises: QueryInvalid if two such series have a point at the same step.

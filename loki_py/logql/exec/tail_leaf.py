@@ -43,7 +43,7 @@ class TailEntries:
     labels: Sequence[Labels]
     labels_index: Indices
     timestamp_ns: Indices
-    line: "pa.LargeStringArray"
+    line: pa.LargeStringArray
     categories: Categories | None = None
 
     def __len__(self) -> int:
@@ -52,7 +52,7 @@ class TailEntries:
     def line_bytes(self) -> npt.NDArray[np.int64]:
         return value_bytes_of(self.line)
 
-    def take(self, rows: Indices) -> "TailEntries":
+    def take(self, rows: Indices) -> TailEntries:
         categories = self.categories
         if categories is not None:
             categories = Categories(

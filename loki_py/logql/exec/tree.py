@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
-from typing import TypeAlias
 
 import numpy as np
 
@@ -34,7 +33,7 @@ Without a limit, each nested call could double the value's length.
 """
 
 
-Leaves: TypeAlias = Mapping[ast.RangeAggregation, SlicedTable]
+type Leaves = Mapping[ast.RangeAggregation, SlicedTable]
 
 
 def data_of(

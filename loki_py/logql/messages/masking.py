@@ -54,7 +54,7 @@ def _of_series(kernel: str, texts: pl.Series) -> pl.Series:
     return with_nulls(found, true_in(texts.is_null())) if texts.has_nulls() else found
 
 
-def _rewritten(kernel: str, strings: "pa.LargeStringArray") -> "pa.LargeStringArray":
+def _rewritten(kernel: str, strings: pa.LargeStringArray) -> pa.LargeStringArray:
     if not (count := len(strings)):
         return strings
     text, offsets = buffers_of(strings)

@@ -176,7 +176,7 @@ def pattern_reading(
     return Reading(doubts, np.zeros_like(fields.error), columns)
 
 
-def as_arrow(values: pl.Series) -> "pa.LargeStringArray":
+def as_arrow(values: pl.Series) -> pa.LargeStringArray:
     """Return a column for kernels; Polars' own conversion leaves bytes under nulls."""
     views = values.rechunk().to_arrow(compat_level=AS_VIEWS)
     return views.cast(pa.large_string())

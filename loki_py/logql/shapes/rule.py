@@ -1,7 +1,7 @@
 """What a stage declares in order to run on shapes, and how its doubts are resolved."""
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -23,7 +23,7 @@ from loki_py.model.batch import (
 from loki_py.shapes.alphabets import MARK
 from loki_py.shapes.texts import EVERY_CLASS, NEEDS_VALUES, Doubts, Shapes
 
-Errors: TypeAlias = npt.NDArray[np.uint8]
+type Errors = npt.NDArray[np.uint8]
 
 FILLS_MAX = 3
 """How often values are filled in for one stage. They can raise doubts about others."""
@@ -50,10 +50,10 @@ class Reading(NamedTuple):
 
     doubts: Doubts
     error: Errors
-    columns: Mapping[str, "pa.LargeStringArray"] = {}
+    columns: Mapping[str, pa.LargeStringArray] = {}
 
 
-Read: TypeAlias = Callable[[Shapes, Sequence[str]], Reading]
+type Read = Callable[[Shapes, Sequence[str]], Reading]
 """Runs a stage on shapes, for some of the names of its rule."""
 
 
@@ -83,7 +83,7 @@ class Outcome(NamedTuple):
 
     is_unknown: Mask
     error: Errors
-    columns: Mapping[str, "pa.DictionaryArray"]
+    columns: Mapping[str, pa.DictionaryArray]
 
 
 def outcome_of(read: Read, shapes: Shapes, names: Sequence[str] = ()) -> Outcome:
@@ -139,11 +139,11 @@ def _needs_values(shapes: Shapes, doubts: Doubts) -> bool:
     return bool(texts.any() and shapes.is_used[texts].any())
 
 
-def has_marks(texts: "pa.LargeStringArray") -> bool:
+def has_marks(texts: pa.LargeStringArray) -> bool:
     return bool((bytes_of(texts) == MARK).any())
 
 
-def _column_of(cells: Shapes) -> "tuple[pa.DictionaryArray, Mask]":
+def _column_of(cells: Shapes) -> tuple[pa.DictionaryArray, Mask]:
     """Return each row's value of a field, and the texts for which that is unknown."""
     texts = cells.texts
     code = cells.code
@@ -163,7 +163,7 @@ def _column_of(cells: Shapes) -> "tuple[pa.DictionaryArray, Mask]":
     return _spread(values, cells.code), doubts.is_unknown
 
 
-def _spread(values: "pa.Array", code: Rows) -> "pa.DictionaryArray":
+def _spread(values: pa.Array, code: Rows) -> pa.DictionaryArray:
     coded = values.dictionary_encode(null_encoding="encode")
     indices = array_of(pa.int32(), numbers_of(coded.indices, np.int32).take(code))
     return pa.DictionaryArray.from_arrays(indices, coded.dictionary, safe=False)

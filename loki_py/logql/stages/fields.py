@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise, takewhile
 from operator import eq
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -30,8 +30,8 @@ from loki_py.logql.template.bounds import check_labels
 from loki_py.model.batch import joined_arrays
 from loki_py.shapes.texts import Shapes
 
-Lines: TypeAlias = "pl.Series | pa.Array | Shapes"
-Path: TypeAlias = tuple[str | int, ...]
+type Lines = "pl.Series | pa.Array | Shapes"
+type Path = tuple[str | int, ...]
 """A JSON path: a sequence of object keys and array indices."""
 
 ENTRY = ""
@@ -104,7 +104,7 @@ class Fields:
     error_at: npt.NDArray[np.uint32] | None = None
 
     @classmethod
-    def of_errors(cls, error: npt.NDArray[np.uint8]) -> "Fields":
+    def of_errors(cls, error: npt.NDArray[np.uint8]) -> Fields:
         none = np.zeros(0, np.uint32)
         return cls(Cells(len(error), (), none, none, none.reshape(0, 4), ()), error)
 
@@ -122,7 +122,7 @@ class Fields:
         """Return the field's value in each line, null where it is missing."""
         return self.cells.column(name)
 
-    def spread(self, rows: Mask) -> "Fields":
+    def spread(self, rows: Mask) -> Fields:
         """Expand the result to all lines; `rows` is the mask of the parsed lines."""
         error, error_at = np.zeros(len(rows), np.uint8), np.zeros(len(rows), np.uint32)
         error[rows] = self.error
@@ -180,7 +180,7 @@ def json_paths(lines: Lines, paths: dict[str, Path]) -> Fields:
     """
     steps: list[str | int | None] = []
     for before, path in pairwise([(), *paths.values()]):
-        shared = sum(takewhile(bool, map(eq, before, path)))
+        shared = sum(takewhile(bool, map(eq, before, path, strict=False)))
         steps += shared, *path, None
     return _extract("json_paths", lines, [*paths], _Options(), steps)
 
@@ -275,7 +275,7 @@ class _LineSlice(NamedTuple):
     text: list[memoryview]
 
     @classmethod
-    def of(cls, views: Views, buffers: "Sequence[pa.Buffer]") -> "_LineSlice":
+    def of(cls, views: Views, buffers: Sequence[pa.Buffer]) -> _LineSlice:
         """Use the byte ranges of adjacent lines; gather scattered lines first."""
         is_long = views[:, 0] > INLINE_BYTES
         rows = slice(None) if is_long.all() else np.flatnonzero(is_long)
@@ -303,7 +303,7 @@ class _LineSlice(NamedTuple):
         return cls(moved, [memoryview(buffers[i])[a:b] for i, a, b in ranges])
 
 
-def _slices_of(lines: "pl.Series | pa.Array") -> Iterator[_LineSlice]:
+def _slices_of(lines: pl.Series | pa.Array) -> Iterator[_LineSlice]:
     """Yield the lines in at least one slice."""
     if not len(lines):
         yield _LineSlice(np.zeros((0, 4), np.uint32), [])

@@ -66,7 +66,7 @@ class TemplatePart:
     functions: frozenset[str]
 
     @classmethod
-    def of(cls, *body: nodes.Node) -> "TemplatePart":
+    def of(cls, *body: nodes.Node) -> TemplatePart:
         names: set[str] = set()
         functions: set[str] = set()
         reads_all = False

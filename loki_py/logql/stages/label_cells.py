@@ -7,7 +7,6 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import compress
-from typing import TypeAlias
 
 import numpy as np
 import numpy.typing as npt
@@ -16,9 +15,9 @@ import pyarrow as pa
 
 from loki_py.base.encoding.string_views import Views, as_views, views_of
 
-Mask: TypeAlias = npt.NDArray[np.bool_]
-Numbers: TypeAlias = npt.NDArray[np.uint32]
-Positions: TypeAlias = npt.NDArray[np.int64]
+type Mask = npt.NDArray[np.bool_]
+type Numbers = npt.NDArray[np.uint32]
+type Positions = npt.NDArray[np.int64]
 
 _VIEW = np.dtype((np.void, 16))
 
@@ -42,10 +41,10 @@ class Cells:
     name: Numbers
     row: Numbers
     views: Views
-    buffers: "Sequence[pa.Buffer]"
+    buffers: Sequence[pa.Buffer]
 
     @classmethod
-    def of_map(cls, pairs: "pa.MapArray") -> "Cells":
+    def of_map(cls, pairs: pa.MapArray) -> Cells:
         """Return the values of a map column that are not empty."""
         offsets = np.asarray(pairs.offsets)
         own = slice(offsets[0], offsets[-1])
@@ -102,7 +101,7 @@ class Cells:
         present[row] = True
         return self._strings(dense, np.packbits(present, bitorder="little"))
 
-    def where(self, keep: Mask) -> "Cells":
+    def where(self, keep: Mask) -> Cells:
         """Return the cells for which `keep`, bool[c], is true."""
         if keep.all():
             return self
@@ -110,7 +109,7 @@ class Cells:
         name, row = self.name.take(at), self.row.take(at)
         return replace(self, name=name, row=row, views=self.views.take(at, axis=0))
 
-    def without(self, names: Collection[str]) -> "Cells":
+    def without(self, names: Collection[str]) -> Cells:
         """Return the cells whose names are not in `names`."""
         keep = np.array([name not in names for name in self.names], np.bool_)
         cells = self.where(keep.take(self.name))
@@ -118,7 +117,7 @@ class Cells:
         others = [name for name in self.names if name not in names]
         return replace(cells, names=others, name=number.take(cells.name))
 
-    def not_in(self, other: "Cells") -> "Cells":
+    def not_in(self, other: Cells) -> Cells:
         """Return the cells whose row lacks their name in `other`."""
         if other.numbers.keys().isdisjoint(self.names):
             return self
@@ -129,14 +128,14 @@ class Cells:
         cells = self.where(~np.isin(own, taken))
         return cells.without({*compress(cells.names, cells.counts() == 0)})
 
-    def filter(self, keep: Mask) -> "Cells":
+    def filter(self, keep: Mask) -> Cells:
         """Return the cells of the rows for which `keep` is true, renumbered."""
         cells = self.where(keep.take(self.row))
         number = np.cumsum(keep, dtype=np.uint32) - np.uint32(1)
         count = int(np.count_nonzero(keep))
         return replace(cells, rows_count=count, row=number.take(cells.row))
 
-    def spread(self, rows: Mask) -> "Cells":
+    def spread(self, rows: Mask) -> Cells:
         """Restore the row numbers from before `filter(rows)`; added rows are empty."""
         number = np.flatnonzero(rows).astype(np.uint32)
         return replace(self, rows_count=len(rows), row=number.take(self.row))

@@ -4,7 +4,6 @@ import re
 from collections.abc import Callable, Sequence
 from functools import partial, reduce
 from operator import or_
-from typing import TypeAlias
 
 import numpy as np
 import polars as pl
@@ -30,7 +29,7 @@ from loki_py.logql.stages.stage import (
 )
 from loki_py.shapes.texts import Doubts, Shapes
 
-Test: TypeAlias = Callable[[pl.Series], Mask]
+type Test = Callable[[pl.Series], Mask]
 
 LISTED_MIN = 8
 """From this many terms on, a filter searches for all of them in one pass."""

@@ -6,12 +6,12 @@ literals, and must follow all alternatives at each byte.
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 DEPTH_MAX = 20
 """A pattern with more levels of groups is left as it is."""
 
-Token: TypeAlias = tuple[str, str]
+type Token = tuple[str, str]
 """A kind and a text; see `regex.tokens_of`."""
 
 _ANY = {".*", ".*?"}
@@ -22,7 +22,7 @@ class _Item:
     """A character, class or group with its repetition; or flags, such as `(?i)`."""
 
     text: str
-    group: "list[list[_Item]] | None" = None
+    group: list[list[_Item]] | None = None
     repetition: str = ""
 
     @property

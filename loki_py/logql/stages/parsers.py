@@ -6,7 +6,6 @@ Loki's parsers stop reading a line once they have all labels that the query requ
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
-from typing import TypeAlias
 
 import polars as pl
 
@@ -63,7 +62,7 @@ _ERRORS = frozenset({ERROR, ERROR_DETAILS})
 _EMPTY_LINE = 255
 """In place of a kind of error, marks a line in which expressions set no labels."""
 
-_Extract: TypeAlias = Callable[[Frame, pl.Series, Sequence[str] | None], Fields]
+type _Extract = Callable[[Frame, pl.Series, Sequence[str] | None], Fields]
 """Maps (frame, some of its lines, names to extract or None for all) to the fields."""
 
 

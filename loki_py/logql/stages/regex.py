@@ -7,7 +7,6 @@ the same there as in RE2. All other patterns run in RE2 itself.
 import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import TypeVar
 
 import numpy as np
 import polars as pl
@@ -18,8 +17,6 @@ from loki_py.logql.exec.frame import Mask, or_empty, true_in
 from loki_py.logql.regexps import group_names, weight_of
 from loki_py.logql.stages.open_ends import trimmed
 from loki_py.model.batch import joined_arrays
-
-T = TypeVar("T")
 
 # The tokens that mean the same in RE2 and, once translated, in Rust's engine.
 # Everything else, such as \pN, \Q…\E, \C, nested classes or set operations in
@@ -128,7 +125,9 @@ class Regex:
         first, *more = self._in_steps(values, lambda part: self._groups_of(part, names))
         return [*map(pl.concat, zip(first, *more, strict=True))] if more else first
 
-    def _in_steps(self, values: pl.Series, work: Callable[[pl.Series], T]) -> list[T]:
+    def _in_steps[T](
+        self, values: pl.Series, work: Callable[[pl.Series], T]
+    ) -> list[T]:
         """Work on slices of the values, so that a query can be stopped in between."""
         size_bytes = int(values.estimated_size())
         if size_bytes <= self._pace.amount or len(values) < 2:

@@ -54,12 +54,12 @@ class _KernelNeedle:
     is_common: bool = False
 
     @classmethod
-    def of(cls, label: str, text: str) -> "_KernelNeedle":
+    def of(cls, label: str, text: str) -> _KernelNeedle:
         is_exact = not label and len(text.encode()) <= NEEDLE_BYTES_MAX
         return cls([text.encode()[-NEEDLE_BYTES_MAX:]], label, text if is_exact else "")
 
     @classmethod
-    def of_clause(cls, clause: Clause) -> "_KernelNeedle":
+    def of_clause(cls, clause: Clause) -> _KernelNeedle:
         ends = (text.encode()[-NEEDLE_BYTES_MAX:] for text in clause)
         return cls(
             [bytes(b | CASE_BIT for b in end) for end in ends], case_bit=CASE_BIT
@@ -77,7 +77,7 @@ class _KernelNeedle:
     def note_hits(self, hits_count: int, rows_count: int) -> None:
         self.is_common |= hits_count >= COMMON_RATIO * rows_count > 0
 
-    def hits_in(self, buffer: "pa.Buffer", spans: Sequence[Span]) -> Hits | None:
+    def hits_in(self, buffer: pa.Buffer, spans: Sequence[Span]) -> Hits | None:
         data = memoryview(buffer)
         rows, views, searched = [], [], 0
         for group in _slices(spans):

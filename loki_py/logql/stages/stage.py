@@ -3,27 +3,24 @@
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from typing import Generic, TypeAlias, TypeVar
 
 from loki_py.logql.exec.frame import Frame, Mask
 from loki_py.logql.shapes.rule import ShapeRule
 
-Apply: TypeAlias = Callable[[Frame], None]
+type Apply = Callable[[Frame], None]
 """Change a frame in place: filter rows, set labels, replace lines.
 
 The outcome for a row depends only on that row: a query may batch rows in any way, run
 stages on several threads, and process some rows twice.
 """
 
-Test: TypeAlias = Callable[[Frame, Mask], Mask]
+type Test = Callable[[Frame, Mask], Mask]
 """Maps (frame, rows to test) to the rows that pass; may set errors."""
 
-Names: TypeAlias = frozenset[str] | None
+type Names = frozenset[str] | None
 """Label names; None stands for every name."""
 
 NO_NAMES: frozenset[str] = frozenset()
-
-Node = TypeVar("Node")
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,7 +133,7 @@ class Effects:
 
 
 @dataclass(frozen=True, slots=True)
-class StageKind(Generic[Node]):
+class StageKind[Node]:
     """The implementation of a stage; `registry.STAGES` lists them all.
 
     Attributes:

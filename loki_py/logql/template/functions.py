@@ -50,7 +50,7 @@ def _from_json(text: str) -> Value:
         )
     try:
         value = json.loads(text, parse_int=float, parse_constant=_reject_constant)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return value if _is_shallow(value) else None
 

@@ -5,7 +5,6 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from functools import lru_cache
-from typing import TypeAlias
 from zoneinfo import ZoneInfo
 
 from loki_py.base.time_units import DAY_NS, NS_PER_S
@@ -72,7 +71,7 @@ def zone_named(name: str) -> tzinfo:
         return LOCAL
     try:
         return ZoneInfo(name)
-    except (KeyError, OSError, ValueError):
+    except KeyError, OSError, ValueError:
         return UTC
 
 
@@ -87,7 +86,7 @@ def _offset_seconds(when: datetime) -> int:
     return int((when.utcoffset() or timedelta()).total_seconds())
 
 
-_Printer: TypeAlias = Callable[[datetime, int], str]
+type _Printer = Callable[[datetime, int], str]
 """Maps (datetime, nanoseconds within the second) to the text of a layout element."""
 
 
@@ -258,7 +257,7 @@ def _time_of(values: dict[str, str], zone: tzinfo) -> GoTime:
         if "year_day" in values:
             days = timedelta(days=number("year_day", 1) - 1)
             when = when.replace(month=1, day=1) + days
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise TextInvalid(str(values)) from None
     time_ns = unix_ns_of(when) - (0 if year else 366 * DAY_NS)
     return GoTime(time_ns + int(fraction), zone)

@@ -41,7 +41,7 @@ def _add_date(time: GoTime, years: int, months: int, days: int) -> GoTime:
     try:
         first = datetime(year, month + 1, 1, tzinfo=when.tzinfo)
         day = first + timedelta(days=when.day - 1 + days)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return GoTime(ZERO_NS, UTC)
     moved = datetime.combine(day.date(), when.timetz())
     return GoTime(unix_ns_of(moved) + time.ns % NS_PER_S, time.zone)

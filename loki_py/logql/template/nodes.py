@@ -1,7 +1,6 @@
 """The syntax tree of a template; `str(node)` is how errors show a node."""
 
 from dataclasses import dataclass, field
-from typing import TypeAlias
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +50,7 @@ class Path:
     """`.a.b`, `$x.a.b` or `(pipeline).a.b`: a chain of fields on an operand."""
 
     at: int
-    operand: "Operand"
+    operand: Operand
     names: tuple[str, ...]
 
     def __str__(self) -> str:
@@ -64,7 +63,7 @@ class Command:
     """One part of a pipeline: an operand, or a function and its arguments."""
 
     at: int
-    operands: tuple["Operand", ...]
+    operands: tuple[Operand, ...]
 
     def __str__(self) -> str:
         return " ".join(map(_shown, self.operands))
@@ -91,7 +90,7 @@ class Pipe:
         return head + " | ".join(map(str, self.commands))
 
 
-Operand: TypeAlias = Constant | Variable | Function | Path | Pipe
+type Operand = Constant | Variable | Function | Path | Pipe
 
 
 def _shown(operand: Operand) -> str:
@@ -123,8 +122,8 @@ class Branch:
 
     kind: str
     pipe: Pipe
-    body: tuple["Node", ...]
-    otherwise: tuple["Node", ...] = ()
+    body: tuple[Node, ...]
+    otherwise: tuple[Node, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,7 +146,7 @@ class Call:
         return f'{{{{template "{self.name}"{argument}}}}}'
 
 
-Node: TypeAlias = Text | Action | Branch | Jump | Call
+type Node = Text | Action | Branch | Jump | Call
 
 
 @dataclass(frozen=True, slots=True)

@@ -68,7 +68,7 @@ def _parts(layout: str, arguments: list[Value]) -> Iterator[str]:
         yield f"%!(EXTRA {collected(map(_typed, arguments), ', ')})"
 
 
-def _formatted(match: "re.Match[str]", arguments: list[Value]) -> str:
+def _formatted(match: re.Match[str], arguments: list[Value]) -> str:
     verb = match["verb"]
     if not verb:
         return "%!(NOVERB)"

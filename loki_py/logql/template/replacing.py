@@ -61,7 +61,7 @@ def regexp_replaced(pattern: str, text: str, new: str, *, expands: bool = True) 
     return collected(_replaced(regexp, text, parts))
 
 
-def replacement_of(text: str, regexp: "re2._Regexp") -> Replacement:
+def replacement_of(text: str, regexp: re2._Regexp) -> Replacement:
     """Parse a replacement; a reference to a group that does not exist is left out."""
     parts: list[str | int] = []
     at = 0
@@ -76,18 +76,18 @@ def replacement_of(text: str, regexp: "re2._Regexp") -> Replacement:
     return [part for part in (*parts, text[at:]) if part != ""] or [""]
 
 
-def expanded(parts: Replacement, match: "re2._Match") -> Iterator[str]:
+def expanded(parts: Replacement, match: re2._Match) -> Iterator[str]:
     """Yield the parts of a replacement for one match."""
     for part in parts:
         yield part if isinstance(part, str) else match.group(part) or ""
 
 
-def with_groups(replacement: str, match: "re2._Match") -> str:
+def with_groups(replacement: str, match: re2._Match) -> str:
     """Expand `$1` and `${name}` in the replacement with the match's groups."""
     return "".join(expanded(replacement_of(replacement, match.re), match))
 
 
-def _replaced(regexp: "re2._Regexp", text: str, parts: Replacement) -> Iterator[str]:
+def _replaced(regexp: re2._Regexp, text: str, parts: Replacement) -> Iterator[str]:
     at = 0
     for match in _matches(regexp, text):
         yield text[at : match.start()]
@@ -96,7 +96,7 @@ def _replaced(regexp: "re2._Regexp", text: str, parts: Replacement) -> Iterator[
     yield text[at:]
 
 
-def _matches(regexp: "re2._Regexp", text: str) -> "Iterator[re2._Match]":
+def _matches(regexp: re2._Regexp, text: str) -> Iterator[re2._Match]:
     """Yield the matches, except an empty match directly after another match."""
     end = -1
     for match in regexp.finditer(text):

@@ -9,7 +9,6 @@ import dataclasses
 import time
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TypeAlias
 
 from loki_py.logql.literals import TextInvalid
 from loki_py.logql.template import nodes
@@ -52,10 +51,10 @@ _SPLITS_MAX = 8
 LINE, LABEL = "line", "label"
 """The names under which errors show templates of line_format and label_format."""
 
-Column: TypeAlias = list[Value]
+type Column = list[Value]
 """A value for each entry."""
 
-_Argument: TypeAlias = nodes.Operand | Column
+type _Argument = nodes.Operand | Column
 
 
 class _Divergence(Exception):
@@ -87,7 +86,7 @@ class TemplateInputs:
     def __len__(self) -> int:
         return len(self.timestamp_ns)
 
-    def take(self, rows: Sequence[int]) -> "TemplateInputs":
+    def take(self, rows: Sequence[int]) -> TemplateInputs:
         return TemplateInputs(
             {name: [column[i] for i in rows] for name, column in self.labels.items()},
             [self.lines[i] for i in rows],
@@ -502,7 +501,7 @@ class Execution:
         results: Column = []
         try:
             if columns and not signature.grows:
-                results = list(map(signature.call, *columns))
+                results = list(map(signature.call, *columns, strict=False))
                 if isinstance(results[0], str):
                     self._count(sum(map(len, filter(None, results))), node)
                 return results

@@ -7,14 +7,14 @@ or a JSON container: lists and dicts of values.
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import tzinfo
-from typing import Any, TypeAlias
+from typing import Any
 
 from loki_py.logql.literals import print_float, print_go_duration
 from loki_py.logql.template.bounds import collected
 from loki_py.logql.template.errors import CallFailed
 from loki_py.logql.template.gotime import DAYS, MONTHS, GoTime
 
-Value: TypeAlias = Any
+type Value = Any
 
 
 class Duration(int):

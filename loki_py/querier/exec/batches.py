@@ -74,7 +74,7 @@ class Batch:
     is_placed: bool = False
     reads: StepReads[Any] | None = None
     is_fetching: bool = False
-    running: "Future[Tasks | None] | None" = None
+    running: Future[Tasks | None] | None = None
     error: Exception | None = None
 
     @property
@@ -106,7 +106,7 @@ class Batch:
         return [task for task in self.tasks if not task.is_done and takes(task)]
 
     @property
-    def awaited(self) -> "Future[Any] | None":
+    def awaited(self) -> Future[Any] | None:
         """What it is waiting for, if anything."""
         if self.running:
             return None if self.running.done() else self.running
@@ -126,7 +126,7 @@ class Batch:
         made_of = dict(zip(taken, made, strict=True))
         return [new for task in self.tasks for new in made_of.get(task, [task])]
 
-    def followed_by(self, *parts: Tasks, at: int) -> "list[Batch]":
+    def followed_by(self, *parts: Tasks, at: int) -> list[Batch]:
         """Return the batches in which some tasks go on, from step `at` or a later one.
 
         Tasks of different `parts` are not in the same batch.

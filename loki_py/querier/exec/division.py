@@ -29,7 +29,7 @@ class Delegate(Protocol):
 
     def read(
         self, tasks: Tasks, stats: ReadStats, costs: dict[str, StepCost]
-    ) -> "Future[Tasks | None]":
+    ) -> Future[Tasks | None]:
         """Run the reading steps; return the same tasks done, or None if it fails."""
         ...
 

@@ -4,7 +4,7 @@ import time
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from dataclasses import replace
 from itertools import groupby
-from typing import TypeAlias, cast
+from typing import cast
 
 import numpy as np
 import pyarrow as pa
@@ -40,7 +40,7 @@ DECODED_ROW_BYTES = 32
 WORK_ROW_BYTES = 256
 """The memory that evaluating a row takes while its slice runs."""
 
-_Partials: TypeAlias = dict[ScanTask, list[object]]
+type _Partials = dict[ScanTask, list[object]]
 
 
 class Evaluate(Step[SparseFile]):
@@ -257,7 +257,7 @@ def _decoded_bytes_of(task: ScanTask) -> int:
     return DECODED_ROW_BYTES * fragment.rows_max + has_text * fragment.line_bytes_max
 
 
-def _layout_of(batch: EntryBatch) -> Hashable:
+def _layout_of(batch: EntryBatch) -> tuple[object, ...]:
     """Return a key that is equal for batches that can be joined without conversion."""
     fields = None
     if batch.fields is not None:
@@ -265,7 +265,7 @@ def _layout_of(batch: EntryBatch) -> Hashable:
     return id(batch.streams), type(batch.line), fields, batch.found
 
 
-def _dictionary_id_of(column: "pa.Array") -> int:
+def _dictionary_id_of(column: pa.Array) -> int:
     """Return a number that is equal for any parts of one dictionary-encoded column."""
     if not isinstance(column, pa.DictionaryArray):
         return 0

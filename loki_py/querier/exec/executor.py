@@ -14,7 +14,6 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import TypeVar
 
 from loki_py.base.runtime.scheduler import (
     POOL_NICENESS,
@@ -27,8 +26,6 @@ from loki_py.base.runtime.scheduler import (
 from loki_py.base.system.resources import usable_cores
 from loki_py.querier.exec.division import Delegates
 from loki_py.querier.exec.leaf_run import Threads
-
-T = TypeVar("T")
 
 CALLS_MIN = 8
 """A tenant may make this many concurrent calls to ingesters, or one per runner if that
@@ -95,15 +92,15 @@ class QueryExecutor:
             partial(self._runners.admit_starved, tenant),
         )
 
-    async def coordinate(self, tenant: str, function: Callable[[], T]) -> T:
+    async def coordinate[T](self, tenant: str, function: Callable[[], T]) -> T:
         """Call a function on a coordinator thread; it may wait for other threads."""
         return await asyncio.wrap_future(self._coordinators.of(tenant).submit(function))
 
-    async def coordinate_served(self, tenant: str, function: Callable[[], T]) -> T:
+    async def coordinate_served[T](self, tenant: str, function: Callable[[], T]) -> T:
         """Like `coordinate`, for another process; it may wait only for delegates."""
         return await asyncio.wrap_future(self._serving.of(tenant).submit(function))
 
-    async def call(
+    async def call[T](
         self, function: Callable[[], T], *, tenant: str = "", is_urgent: bool = False
     ) -> T:
         """Call a function on a runner of the tenant.

@@ -2,7 +2,6 @@
 
 from collections.abc import Sequence
 from concurrent.futures import Future
-from typing import Generic, TypeVar
 
 import pyarrow as pa
 
@@ -10,12 +9,10 @@ from loki_py.chunks.pack.byte_ranges import SparseFile
 from loki_py.querier.plan.pack_fragments import as_requests, read_now
 from loki_py.querier.plan.step import Step, Tasks
 
-T = TypeVar("T")
-
 _NOTHING = SparseFile([])
 
 
-class StepReads(Generic[T]):
+class StepReads[T]:
     """The requests of a step. Those that will not wait are left to `decoded`.
 
     Attributes:

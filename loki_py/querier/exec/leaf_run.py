@@ -15,7 +15,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import Executor, Future
 from functools import partial
 from operator import attrgetter
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from loki_py.errors import DataUnreadable
 from loki_py.querier.context import QueryContext
@@ -56,7 +56,7 @@ WAITING_AHEAD_MIN = 8
 """Such a leaf may read this many batches at once if their reads wait."""
 
 _PLACE = attrgetter("place")
-_Waiting: TypeAlias = "dict[Batch, Future[Any]]"
+type _Waiting = "dict[Batch, Future[Any]]"
 
 
 class Threads(NamedTuple):
@@ -184,7 +184,7 @@ class LeafRun:
         finally:
             self._stop()
 
-    def _advance_any(self) -> "list[Future[Any]]":
+    def _advance_any(self) -> list[Future[Any]]:
         """Start what can be started; return what to wait for before the next call."""
         self.context.checkpoint()
         waiting = {batch: own for batch in self._started if (own := batch.awaited)}
@@ -297,7 +297,7 @@ class LeafRun:
         batch.is_fetching = True
         self._started.add(batch)
 
-    def _apply(self, batch: Batch, waiting: _Waiting) -> "Future[Any] | None":
+    def _apply(self, batch: Batch, waiting: _Waiting) -> Future[Any] | None:
         """Apply the step here and return None, or let another thread start on it."""
         threads, thread = self._threads, batch.step.thread
         if thread is Thread.CALLER:

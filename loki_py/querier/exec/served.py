@@ -11,7 +11,7 @@ quota of its own, beside that of its tenant's queries.
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any
 
 from loki_py.base.runtime.scheduler import FairSemaphore
 from loki_py.cluster.replicas.outbox import Take, responses
@@ -34,8 +34,6 @@ from loki_py.querier.sources.copy_reader import CopyReader
 from loki_py.scan.duplicates import DuplicateFilter
 from loki_py.scan.spec import ReadStats
 from loki_py.wire.messages import PacksRequest
-
-T = TypeVar("T")
 
 SENT_SAMPLES = 50_000
 """The number of samples that are joined into one batch; sending a small batch costs as
@@ -60,7 +58,7 @@ class ServedLeaves:
         self._memory = memory
         self._results = results or ResultCache()
 
-    async def call(self, tenant: str, work: Callable[[], T]) -> T:
+    async def call[T](self, tenant: str, work: Callable[[], T]) -> T:
         # The caller takes us for lost if we do not respond within its deadline.
         return await self._executor.call(work, tenant=tenant, is_urgent=True)
 

@@ -83,7 +83,7 @@ class QueryShards:
                 try:
                     messages = run.context.result_of(calls[name])
                     partials = decoded_partials(messages, (), stats)
-                except (Unavailable, CorruptData, LimitExceeded):
+                except Unavailable, CorruptData, LimitExceeded:
                     # That querier is down, lacks the bucket or memory, or has other
                     # plans.
                     now_ns = self.clock.monotonic_ns()

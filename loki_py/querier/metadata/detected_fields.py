@@ -114,7 +114,7 @@ def kind_of(value: str) -> str:
     for kind, read in (("duration", parse_go_duration), ("bytes", parse_size)):
         try:
             read(value)
-        except (ValueError, LokiError):
+        except ValueError, LokiError:
             continue
         return kind
     return "string"
@@ -169,7 +169,7 @@ def _paths_in(line: str) -> dict[str, Sequence[str]]:
     """Return, by label name, the path of keys to its value in a JSON line."""
     try:
         decoded = msgspec.json.decode(line)
-    except (msgspec.DecodeError, RecursionError, UnicodeError):
+    except msgspec.DecodeError, RecursionError, UnicodeError:
         return {}
     return dict(_paths_of(decoded, ()))
 

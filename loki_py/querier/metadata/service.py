@@ -220,7 +220,7 @@ class IndexQuerier:
         tenant: str,
         matchers: Sequence[Matcher],
         request: MetadataRequest | VolumeRequest,
-        edges_ns: "np.typing.NDArray[np.int64]",
+        edges_ns: np.typing.NDArray[np.int64],
     ) -> tuple[Volumes, QueryCost, tuple[str, ...]]:
         """Return the volumes of [start, end), what reading them cost, and warnings."""
         limits = self.overrides.limits_of(tenant)

@@ -6,7 +6,7 @@ Bytes are those of lines and of structured metadata. Pure.
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -27,7 +27,7 @@ DENSE_MAX = 1 << 18
 """The maximum number of (stream, interval) pairs whose sums are stored in dense arrays.
 With a single interval, the arrays are always dense."""
 
-_Ints: TypeAlias = npt.NDArray[np.int64]
+type _Ints = npt.NDArray[np.int64]
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +59,7 @@ class VolumePartial(NamedTuple):
     size_bytes: _Ints
     entries: _Ints | int
 
-    def folded(self) -> "VolumePartial":
+    def folded(self) -> VolumePartial:
         """Return a copy in which the rows of equal cells are summed."""
         cell, at = np.unique(self.cell, return_inverse=True)
         sums = VolumePartial.zeros(self.streams, cell)
@@ -67,10 +67,10 @@ class VolumePartial(NamedTuple):
         return sums
 
     @classmethod
-    def zeros(cls, streams: Sequence[LabelSet], cell: _Ints) -> "VolumePartial":
+    def zeros(cls, streams: Sequence[LabelSet], cell: _Ints) -> VolumePartial:
         return cls(streams, cell, *np.zeros((2, len(cell)), np.int64))
 
-    def add_at(self, at: _Ints, other: "VolumePartial") -> None:
+    def add_at(self, at: _Ints, other: VolumePartial) -> None:
         np.add.at(self.size_bytes, at, other.size_bytes)
         if np.any(other.entries):
             np.add.at(np.asarray(self.entries), at, other.entries)

@@ -59,16 +59,16 @@ class FlushRows(FragmentGroup):
         ranked = zip(rows.members, rows.ranks, strict=True)
         return [ScanTask(each, each.origin, rank) for each, rank in ranked]
 
-    def of_streams(self, is_wanted: npt.NDArray[np.bool_]) -> "FlushRows":
+    def of_streams(self, is_wanted: npt.NDArray[np.bool_]) -> FlushRows:
         return self._within(Scope(is_wanted, ALWAYS))
 
-    def between(self, start_ns: int, end_ns: int) -> "FlushRows":
+    def between(self, start_ns: int, end_ns: int) -> FlushRows:
         span = max(start_ns, self.span[0]), min(end_ns, self.span[1])
         if max(span[0], self.min_ns) > min(span[1] - 1, self.max_ns):
             return replace(self, members=[], ranks=[], span=ALWAYS[0])
         return replace(self, span=span)
 
-    def split_first(self, *, newest_first: bool) -> "list[FlushRows]":
+    def split_first(self, *, newest_first: bool) -> list[FlushRows]:
         """Return about `first_count` rows, in the scan's order, and the rest."""
         share = self.first_count / max(self.rows_expected, 1)
         width_ns = int((self.max_ns - self.min_ns + 1) * min(share, 1))
@@ -76,7 +76,7 @@ class FlushRows(FragmentGroup):
         parts = [self.between(FIRST_NS, cut_ns), self.between(cut_ns, END_NS)]
         return parts[::-1] if newest_first else parts
 
-    def _within(self, scope: Scope) -> "FlushRows":
+    def _within(self, scope: Scope) -> FlushRows:
         ranked = zip(self.ranks, self.members, strict=True)
         kept = {rank: own for rank, each in ranked if (own := each.restrict(scope))}
         return replace(self, members=[*kept.values()], ranks=[*kept])

@@ -84,7 +84,7 @@ class HotTier(Step[None]):
             except CopyDamaged:
                 yield rows.block_tasks()
 
-    def _chunks_of(self, flushes: Sequence[FlushRows]) -> "dict[str, _CopyChunks]":
+    def _chunks_of(self, flushes: Sequence[FlushRows]) -> dict[str, _CopyChunks]:
         """Return the chunks of the intact copies that are of the scan's streams."""
         assert self._reader is not None
         copies = []
@@ -106,7 +106,7 @@ class HotTier(Step[None]):
         }
 
     def _chosen(
-        self, task: ScanTask, copies: "Sequence[_CopyChunks | None]", stats: ReadStats
+        self, task: ScanTask, copies: Sequence[_CopyChunks | None], stats: ReadStats
     ) -> Tasks:
         """Raises: CopyDamaged."""
         rows = cast("FlushRows", task.fragment)
@@ -145,7 +145,7 @@ class HotTier(Step[None]):
         return shaped_count >= self._shaped_share_min * sum(p.rows_max for p in packs)
 
     def _packs_of(
-        self, rows: FlushRows, copies: "Sequence[_CopyChunks | None]"
+        self, rows: FlushRows, copies: Sequence[_CopyChunks | None]
     ) -> Iterator[PackFragment]:
         """Yield the same entries as fragments of packs."""
         assert self._reader is not None
@@ -166,7 +166,7 @@ class _CopyChunks(NamedTuple):
 
     copy: PackCopy
     streams: Sequence[LabelSet]
-    stream: "npt.NDArray[Any]"
+    stream: npt.NDArray[Any]
     numbers: Rows
 
     @property

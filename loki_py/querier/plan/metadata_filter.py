@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from typing import TypeAlias, cast
+from typing import cast
 
 from loki_py.chunks.pack.byte_ranges import PackRead, SparseFile
 from loki_py.chunks.pack.reader import filter_read, row_read
@@ -13,7 +13,7 @@ from loki_py.querier.plan.step import Step, Tasks
 from loki_py.querier.plan.tasks import ScanTask
 from loki_py.scan.spec import ReadStats, Scan
 
-_Filtered: TypeAlias = tuple[PackSelection, SparseFile]
+type _Filtered = tuple[PackSelection, SparseFile]
 
 SPARE_SHARE = 1 / 2
 """The task's other columns are fetched too if they add at most this share of the bytes,

@@ -6,7 +6,7 @@ queries' values in it, and finds its own first ones again when it is repeated.
 
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from loki_py.base.runtime.caches import CACHES
 from loki_py.base.runtime.lru import Lru
@@ -15,9 +15,6 @@ from loki_py.chunks.pack.footer import PackFooter, RollupBlock, ShapeBlockRef
 from loki_py.chunks.pack.reader import RangeReader
 from loki_py.chunks.pack.rollups import RollupTable
 from loki_py.shapes.block import ShapeBlock
-
-Ref = TypeVar("Ref", bound=RollupBlock | ShapeBlockRef)
-Block = TypeVar("Block", bound=RollupTable | ShapeBlock)
 
 FOOTERS_BYTES_MAX = 512 << 20
 """The memory limit for parsed footers and open objects; each get half."""
@@ -66,7 +63,7 @@ class CacheUse:
             cache.put(key, value, value.memory_bytes)
 
 
-class BlockReads(Generic[Ref, Block]):
+class BlockReads[Ref: RollupBlock | ShapeBlockRef, Block: RollupTable | ShapeBlock]:
     """One scan's reads of rollups, or of shapes.
 
     Args:

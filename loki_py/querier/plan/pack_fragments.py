@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 import numpy as np
 import numpy.typing as npt
@@ -22,8 +22,6 @@ from loki_py.querier.plan.pack_caches import PackCaches
 from loki_py.scan.fragments import Fragment, cache_key_of
 from loki_py.scan.spec import Columns, ReadStats
 
-T = TypeVar("T")
-
 PACK_CHUNKS = 8_192
 """Each time this many chunks, a pack counts as one more in a batch."""
 
@@ -36,7 +34,7 @@ class Requests(Protocol):
 
     def submit(self, call: Callable[..., object], /, *args: Any) -> Any: ...
 
-    def map(
+    def map[T](
         self, function: Callable[..., T], /, *args: Iterable[Any]
     ) -> Iterator[T]: ...
 
@@ -69,7 +67,7 @@ class PackCopy(NamedTuple):
 
     ref: PackRef
     footer: PackFooter
-    labels: "pa.LargeStringArray"
+    labels: pa.LargeStringArray
     numbers: Rows
 
     @property
@@ -91,13 +89,13 @@ def request_bytes_of(reader: PackReader) -> int:
     return REQUEST_BYTES if reader.requests() else LOCAL_REQUEST_BYTES
 
 
-def as_requests(reader: PackReader, read: PackRead[T]) -> PackRead[T]:
+def as_requests[T](reader: PackReader, read: PackRead[T]) -> PackRead[T]:
     """Join the ranges of a read where their gap costs less than a request."""
     ranges = coalesce(read.ranges, gap_bytes_max=request_bytes_of(reader))
     return PackRead(ranges, read.decode)
 
 
-def read_now(reader: PackReader, ref: PackRef, read: PackRead[T]) -> T:
+def read_now[T](reader: PackReader, ref: PackRef, read: PackRead[T]) -> T:
     """Fetch and decode on this thread. Raises: DataUnreadable, Unavailable."""
     with reader.errors_of(ref):
         buffers = [(at, reader.read(ref, at, size)) for at, size in read.ranges]
@@ -152,7 +150,7 @@ class PackFragment(Fragment):
     is_local = False
 
     @classmethod
-    def all_of(cls, scan: PackScan) -> "list[PackFragment]":
+    def all_of(cls, scan: PackScan) -> list[PackFragment]:
         return [
             cls(scan, at, max(low, scan.start_ns), min(high, scan.end_ns - 1), *sizes)
             for at, (low, high, *sizes) in enumerate(scan.chunks.totals.T.tolist())
@@ -188,7 +186,7 @@ class PackFragment(Fragment):
         stream, numbers = self._chunks()
         return StreamRuns(stream, numbers[0], numbers[1])
 
-    def without(self, dropped: npt.NDArray[np.bool_]) -> "PackFragment | None":
+    def without(self, dropped: npt.NDArray[np.bool_]) -> PackFragment | None:
         """Return the fragment without some of its `runs`; None if none is left."""
         if dropped.all() or not dropped.any():
             return None if dropped.all() else self
@@ -209,7 +207,7 @@ class PackFragment(Fragment):
         with self.reader.errors_of(self.ref):
             return PackChunks(self.footer, self.streams, *times, stream, *numbers[:4])
 
-    def with_rows(self, rows: PackSelection) -> "RowGroups":
+    def with_rows(self, rows: PackSelection) -> RowGroups:
         return RowGroups(self.reader, self.ref, rows)
 
     def _chunks(self) -> tuple[StreamIndex, Rows]:
@@ -267,7 +265,7 @@ class RowGroups(Fragment):
     def cache_key(self) -> str:
         return cache_key_of(self.origin.partition("/")[0], self.origin, self.rows.key)
 
-    def with_rows(self, rows: PackSelection) -> "RowGroups":
+    def with_rows(self, rows: PackSelection) -> RowGroups:
         return RowGroups(self.reader, self.ref, rows)
 
     def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:

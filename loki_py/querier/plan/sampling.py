@@ -166,7 +166,7 @@ def _offset_of(number: int, slack_ns: int) -> int:
 
 
 def _is_taken(
-    place: Rows, rate: npt.NDArray[np.float64], phase: "npt.NDArray[np.floating[Any]]"
+    place: Rows, rate: npt.NDArray[np.float64], phase: npt.NDArray[np.floating[Any]]
 ) -> npt.NDArray[np.bool_]:
     """Mark evenly spaced places, so that `rate` of them are marked."""
     taken: npt.NDArray[np.bool_] = (place * rate + phase) % 1 + rate >= 1

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from itertools import pairwise
-from typing import NamedTuple, TypeAlias, cast
+from typing import NamedTuple, cast
 
 import numpy as np
 import numpy.typing as npt
@@ -47,8 +47,8 @@ VALUE_BYTES = 32
 """Lines are not replaced if a block's wanted metadata is larger, because it is decoded
 at once. A value is assumed to take VALUE_BYTES more than in the pack."""
 
-_Mask: TypeAlias = npt.NDArray[np.bool_]
-_Decided: TypeAlias = dict[ScanTask, tuple[ShapedRows | None, PackSelection]]
+type _Mask = npt.NDArray[np.bool_]
+type _Decided = dict[ScanTask, tuple[ShapedRows | None, PackSelection]]
 """For each task, the rows whose lines are not needed, and the rows to read."""
 
 _NO_ROWS: Rows = np.zeros(0, np.int64)

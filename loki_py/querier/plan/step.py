@@ -3,15 +3,13 @@
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Sequence
 from enum import Enum, auto
-from typing import Any, ClassVar, Generic, TypeAlias, TypeVar
+from typing import Any, ClassVar
 
 from loki_py.chunks.pack.byte_ranges import PackRead
 from loki_py.querier.plan.tasks import ScanTask
 from loki_py.scan.spec import ReadStats
 
-T = TypeVar("T")
-
-Tasks: TypeAlias = Sequence[ScanTask]
+type Tasks = Sequence[ScanTask]
 
 NO_READ: PackRead[Any] = PackRead((), lambda _: None)
 
@@ -27,7 +25,7 @@ class Thread(Enum):
     """It waits for another process."""
 
 
-class Step(ABC, Generic[T]):
+class Step[T](ABC):
     """Turns a batch of tasks into tasks that have fewer rows, or are done.
 
     A step says which bytes it needs, and gets them decoded, as a `T` for each task.

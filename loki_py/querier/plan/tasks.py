@@ -37,9 +37,7 @@ class LeafCache(Protocol):
         """Return the partial results that are cached under the keys. Blocking."""
         ...
 
-    def store(
-        self, task: "ScanTask", partials: Sequence[Any], stats: ReadStats
-    ) -> None:
+    def store(self, task: ScanTask, partials: Sequence[Any], stats: ReadStats) -> None:
         """Cache the partial results of a task whose rows were all evaluated."""
         ...
 
@@ -192,11 +190,11 @@ class ScanTask:
             return rows.exact
         return rows if isinstance(rows, PackFragment | RowGroups) else None
 
-    def of(self, fragment: Fragment) -> "ScanTask":
+    def of(self, fragment: Fragment) -> ScanTask:
         """Return the same task for some of its rows."""
         return replace(self, fragment=fragment)
 
-    def done(self, access: AccessPath, *partials: object) -> "ScanTask":
+    def done(self, access: AccessPath, *partials: object) -> ScanTask:
         return replace(self, access=access, partials=partials)
 
     def __str__(self) -> str:

@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import chain
-from typing import TypeVar
 
 from loki_py.base.runtime.tasks import all_of
 from loki_py.cluster.protocols import (
@@ -29,8 +28,6 @@ from loki_py.querier.sources.packs import StoreReader
 from loki_py.scan.spec import NOTHING_SKIPPED, TIMES_ONLY, Scan, Skipped
 from loki_py.scan.stream_numbers import distinct_streams
 from loki_py.scan.versions import UNKNOWN_NS, Version, joined_changes
-
-T = TypeVar("T")
 
 LOSSES_MAX = 2
 """How often a read is retried because an instance or a pack was lost during it."""
@@ -108,7 +105,7 @@ class Sources:
         default_factory=lambda: asyncio.Semaphore(SERIES_READ_MAX)
     )
 
-    async def retrying(self, tenant: str, read: Callable[[], Awaitable[T]]) -> T:
+    async def retrying[T](self, tenant: str, read: Callable[[], Awaitable[T]]) -> T:
         """Return the result of `read`; retry if one copy of some entries was lost.
 
         A retry reads other replicas instead of a lost instance, the merged pack instead
@@ -219,7 +216,9 @@ class Sources:
             return live, scan
         return replace(live, live_from_ns=start_ns), replace(scan, start_ns=start_ns)
 
-    async def _prepared(self, tenant: str, start_ns: int, responses: Awaitable[T]) -> T:
+    async def _prepared[T](
+        self, tenant: str, start_ns: int, responses: Awaitable[T]
+    ) -> T:
         """Await the ingesters' responses, refreshing the index concurrently if needed.
 
         Raises: Unavailable.

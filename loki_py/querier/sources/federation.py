@@ -138,7 +138,7 @@ class _WithTenant(StreamList):
         stored = self._stored.labels_at(positions)
         return tuple([labels_of(self._tenant, labels) for labels in stored])
 
-    def texts_at(self, positions: Positions) -> "pa.LargeStringArray":
+    def texts_at(self, positions: Positions) -> pa.LargeStringArray:
         texts = [labels.text for labels in self.labels_at(positions)]
         return pa.array(texts, pa.large_string())
 
@@ -204,7 +204,9 @@ class FederatedSources(Sources):
                 for one in tenants
             )
         )
-        lists = [*map(_WithTenant, tenants, (each.value for each in found))]
+        lists = [
+            *map(_WithTenant, tenants, (each.value for each in found), strict=True)
+        ]
         return WithWarnings(StreamList.joined(lists), warnings_of(found))
 
     async def labels(

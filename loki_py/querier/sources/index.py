@@ -16,7 +16,6 @@ from concurrent.futures import Executor
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
-from typing import TypeVar
 
 import pyarrow as pa
 
@@ -48,8 +47,6 @@ from loki_py.storage.confirmed import LISTINGS_MAX, listed_but_missing
 from loki_py.storage.fetch import REQUESTS_MAX
 from loki_py.storage.inventory import problem_of, read_entry, unindexed_entries
 from loki_py.storage.ledger import Ledger
-
-T = TypeVar("T")
 
 INDEX_REFRESH_NS = 30 * NS_PER_S
 """How old a listing of index files may be. Ingesters retain flushed data for longer
@@ -450,7 +447,7 @@ class StoreIndex:
         """Return a table's size in the cache; an oversized table evicts all others."""
         return min(_size_bytes_of(index), self.size_bytes_max)
 
-    def _call(self, function: Callable[[], T]) -> "asyncio.Future[T]":
+    def _call[T](self, function: Callable[[], T]) -> asyncio.Future[T]:
         try:
             return asyncio.get_running_loop().run_in_executor(self._pool, function)
         except RuntimeError:  # a listing has outlived its query, and the pool is closed

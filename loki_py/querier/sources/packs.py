@@ -159,7 +159,7 @@ class StoreReader:
     def requests(self) -> Executor | None:
         return self._requests.of() if self._store.has_slow_reads else None
 
-    def read(self, ref: PackRef, offset: int, length: int, /) -> "pa.Buffer":
+    def read(self, ref: PackRef, offset: int, length: int, /) -> pa.Buffer:
         """The first read of a pack is usually that of its footer, and opens it."""
         if (read := self.caches.objects.get(ref.key)) is None:
             read = reader_of_pack(self._store, ref)

@@ -149,14 +149,14 @@ class TailQuerier:
     slots: TailSlots = field(default_factory=TailSlots)
     _hubs: dict[str, TailHub] = field(default_factory=dict)
 
-    def restricted_to(self, policy: LabelPolicy) -> "TailQuerier":
+    def restricted_to(self, policy: LabelPolicy) -> TailQuerier:
         """Return a view that sees only some streams; it shares the count of tails."""
         return replace(self, querier=self.querier.restricted_to(policy), policy=policy)
 
     @asynccontextmanager
     async def opened(
         self, tenant: str, request: TailQuery
-    ) -> AsyncIterator["TailSession"]:
+    ) -> AsyncIterator[TailSession]:
         """Check a request and return its tail, open until the end of the context.
 
         Raises: RequestRejected.
@@ -199,7 +199,7 @@ class TailSession:
     _tenant: str
     _request: TailQuery
 
-    async def frames(self) -> AsyncGenerator[TailFrame, None]:
+    async def frames(self) -> AsyncGenerator[TailFrame]:
         """Yield frames; each is built after the reader has consumed the previous one.
 
         Raises: TailEnded, or the error that ended the feed.

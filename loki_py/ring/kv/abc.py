@@ -106,7 +106,7 @@ class KvStore(Protocol):
 
     def watch(
         self, prefix: str, *, after_revision: int
-    ) -> AsyncGenerator[Sequence[KvChange], None]:
+    ) -> AsyncGenerator[Sequence[KvChange]]:
         """Yield the changes of a prefix after a revision, in order, indefinitely.
 
         The first yield is empty and says that the watch has started. The caller closes

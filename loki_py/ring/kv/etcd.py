@@ -133,7 +133,7 @@ class EtcdKv:
 
     async def watch(
         self, prefix: str, *, after_revision: int
-    ) -> AsyncGenerator[Sequence[KvChange], None]:
+    ) -> AsyncGenerator[Sequence[KvChange]]:
         """Yield the changes in each watch response from etcd."""
         create = {**_range_of(prefix), "start_revision": after_revision + 1}
         call: Any = None

@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from operator import methodcaller
-from typing import Any, TypeAlias
+from typing import Any
 
 from pymemcache import Client
 from pymemcache.exceptions import MemcacheServerError
@@ -18,8 +18,8 @@ from loki_py.storage.cache.abc import FRAME_BYTES, CacheMetrics
 from loki_py.storage.cache.remote import Backend, CacheServer, RequestDeclined
 from loki_py.storage.cache.store import PAGE_BYTES
 
-Address: TypeAlias = tuple[str, int]
-Request: TypeAlias = Callable[[Client], Any]
+type Address = tuple[str, int]
+type Request = Callable[[Client], Any]
 
 DEFAULT_PORT = 11_211
 

@@ -4,6 +4,7 @@ A cluster, or a group that sentinels watch, counts as one server.
 """
 
 import math
+import ssl
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -161,7 +162,7 @@ def _options_of(config: RedisConfig) -> dict[str, Any]:
         "retry": Retry(NoBackoff(), 1, (redis.ConnectionError,)),
     }
     if config.tls_enabled:
-        options["ssl"] = True
+        options |= {"ssl": True, "ssl_exclude_verify_flags": [ssl.VERIFY_X509_STRICT]}
         if config.tls_insecure_skip_verify:
             options |= {"ssl_cert_reqs": "none", "ssl_check_hostname": False}
     return options

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from obstore.store import AzureStore
 
 
-def azure_factory(account: AzureAccount, container: str) -> "Callable[..., AzureStore]":
+def azure_factory(account: AzureAccount, container: str) -> Callable[..., AzureStore]:
     """Return a function from obstore's client options to a client.
 
     Raises: ConfigInvalid if obstore is missing; ValueError if no account is named.

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from datetime import timedelta
 from functools import partial
 from http import HTTPStatus
-from typing import Any, BinaryIO, TypeVar
+from typing import Any, BinaryIO
 
 from prometheus_client import CollectorRegistry
 
@@ -28,8 +28,6 @@ from loki_py.storage.cloud.upload_watch import run_upload
 from loki_py.storage.evidence import Reply, is_bucket_etag, is_object
 from loki_py.storage.listings import Page, Position, whole_listing
 from loki_py.storage.retries import BucketMetrics, Retries
-
-T = TypeVar("T")
 
 PART_BYTES = 8 << 20
 """The part size of an upload; objects of up to two parts take a single request."""
@@ -245,7 +243,7 @@ class CloudClient:
             )
             yield from map(_object_of, page)
 
-    def _retried(self, operation: str, key: str, request: Callable[[], T]) -> T:
+    def _retried[T](self, operation: str, key: str, request: Callable[[], T]) -> T:
         for tries in itertools.count(1):
             try:
                 return self._once(operation, key, request, tries=tries)
@@ -258,7 +256,7 @@ class CloudClient:
                 time.sleep(pause_s)
         raise AssertionError
 
-    def _once(
+    def _once[T](
         self, operation: str, key: str, request: Callable[[], T], *, tries: int
     ) -> T:
         from obstore.exceptions import BaseError  # noqa: PLC0415  # optional

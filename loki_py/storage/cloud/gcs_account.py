@@ -83,7 +83,7 @@ class GcsAccess:
         authorities = authorities_file_with(own or requests.certs.where())
         self._options = {"timeout": silence_s, "verify": authorities}
 
-    def factory(self, bucket: str) -> "Callable[..., GCSStore]":
+    def factory(self, bucket: str) -> Callable[..., GCSStore]:
         """Return a function from obstore's client options to a client."""
         from obstore.store import GCSStore  # noqa: PLC0415  # optional
 

@@ -7,11 +7,8 @@ not say which upload they belong to: one that hangs ends once the others have.
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from loki_py.base.system.linux import unsent_bytes
-
-T = TypeVar("T")
 
 CHECKS = 4
 """The queues are compared this often within the time that an upload may be silent."""
@@ -20,7 +17,7 @@ QUEUE_BYTES_MIN = 16 << 10
 """A shorter queue is not that of an upload on a slow line."""
 
 
-def run_upload(start: Callable[[], Awaitable[T]], silence_s: float) -> T:
+def run_upload[T](start: Callable[[], Awaitable[T]], silence_s: float) -> T:
     """Run an upload; where the system shows no queues, wait until it ends by itself.
 
     Raises: TimeoutError; any error of the upload.
@@ -28,7 +25,7 @@ def run_upload(start: Callable[[], Awaitable[T]], silence_s: float) -> T:
     return asyncio.run(_watched(start, silence_s))
 
 
-async def _watched(start: Callable[[], Awaitable[T]], silence_s: float) -> T:
+async def _watched[T](start: Callable[[], Awaitable[T]], silence_s: float) -> T:
     upload = asyncio.ensure_future(start())
     before: dict[str, int] | None = {}
     silent_checks = 0

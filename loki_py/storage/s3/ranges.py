@@ -18,6 +18,7 @@ from http import HTTPStatus
 import urllib3
 
 from loki_py.base.time_units import NS_PER_S
+from loki_py.client.pools import tls_context
 from loki_py.config.storage_schema import S3Config
 from loki_py.storage.evidence import Reply
 from loki_py.storage.retries import Retries
@@ -70,7 +71,9 @@ class RangeClient:
                 read=http.silence_ns_max / NS_PER_S,
             ),
             cert_reqs=ssl.CERT_NONE if http.insecure_skip_verify else ssl.CERT_REQUIRED,
-            ca_certs=authorities_of(http) or None,
+            ssl_context=tls_context(
+                authorities_of(http), verify=not http.insecure_skip_verify
+            ),
             socket_options=[
                 (socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),
                 (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
@@ -96,7 +99,7 @@ class RangeClient:
             response = self._pools.urlopen(
                 "GET", url, headers=headers, decode_content=False
             )
-        except (urllib3.exceptions.HTTPError, OSError):
+        except urllib3.exceptions.HTTPError, OSError:
             reply = Reply(0, {})
         else:
             reply = Reply(response.status, response.headers, response.data)

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
@@ -32,8 +32,8 @@ from loki_py.scan.scopes import Flags
 from loki_py.wire.metadata import metadata_columns
 from loki_py.wire.otlp.values import flattened, prefix_bytes_of
 
-Strings: TypeAlias = pa.LargeStringArray
-Pairs: TypeAlias = tuple[tuple[str, str], ...]
+type Strings = pa.LargeStringArray
+type Pairs = tuple[tuple[str, str], ...]
 
 SEVERITY_TEXT = "severity_text"
 _SCOPE_FIELDS = ("scope_name", "scope_version", "scope_dropped_attributes_count")
@@ -221,7 +221,7 @@ def pushes_of(
 
 def _by_rules(
     attributes: Attributes, rules: OtlpRules, count: int, expansion: Expansion
-) -> tuple[Mapping[str, Strings], Mapping[str, Strings], "pa.MapArray | None"]:
+) -> tuple[Mapping[str, Strings], Mapping[str, Strings], pa.MapArray | None]:
     """Return the label columns, the metadata columns, and the remaining metadata."""
     if not rules.log_attributes:
         return {}, *metadata_columns(*attributes.pairs(expansion), count=count)

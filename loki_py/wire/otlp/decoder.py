@@ -42,7 +42,7 @@ class OtlpDecoder(Decoder):
     """Decodes OTLP bodies, and caches their resources."""
 
     @cached_property
-    def _proto(self) -> "OtlpProtoDecoder":
+    def _proto(self) -> OtlpProtoDecoder:
         # The protobuf classes are slow to import, and not every deployment needs them.
         from loki_py.wire.otlp.proto import OtlpProtoDecoder  # noqa: PLC0415
 

@@ -19,14 +19,14 @@ import re
 from collections.abc import Callable, Mapping
 from decimal import Decimal, InvalidOperation
 from functools import cache, partial
-from typing import Annotated, Any, TypeAlias, cast, get_args, get_origin
+from typing import Annotated, Any, cast, get_args, get_origin
 
 import msgspec
 
 from loki_py.errors import ValidationFailed
 from loki_py.wire.label_text import check_count
 
-Reader: TypeAlias = Callable[[Any], Any]
+type Reader = Callable[[Any], Any]
 
 OBJECTS_MAX = 1_000_000
 """The maximum number of objects to read value by value; braces in strings count too."""
@@ -152,8 +152,8 @@ class Value(_Message):
     bool_value: bool | None = None
     int_value: Annotated[int | str, _integer(-(2**63), 2**64 - 1)] | None = None
     double_value: Annotated[float, _double] | None = None
-    array_value: "_Array | None" = None
-    kvlist_value: "_Map | None" = None
+    array_value: _Array | None = None
+    kvlist_value: _Map | None = None
     bytes_value: Annotated[bytes, _bytes] | None = None
 
 

@@ -5,7 +5,7 @@ column: resources, scopes, and values that are lists, maps or bytes.
 """
 
 from collections.abc import Iterator, Sequence
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -74,7 +74,7 @@ _TRACE_ID_FIELD = 9
 _DOUBLE_TAG, _DOUBLE_BYTES = 4 << 3 | 1, 9
 _TEXT = pa.large_string()
 
-_Spans: TypeAlias = npt.NDArray[np.uint32]
+type _Spans = npt.NDArray[np.uint32]
 
 
 def _with_strings_as_bytes(*classes: Any) -> Iterator[Any]:
@@ -135,7 +135,7 @@ class OtlpProtoDecoder:
     def _records(
         self,
         body: bytes,
-        columns: "_RecordColumns",
+        columns: _RecordColumns,
         rules: OtlpRules,
         expansion: Expansion,
     ) -> Records:
@@ -279,7 +279,7 @@ def _columns_of(
         found[5].reshape(-1, 3)[:other_values].copy(),
         [0, *after[2::4].tolist()],
         [0, *after[::4].tolist()],
-        *map(copied_texts, found[6::2], found[7::2], lengths),
+        *map(copied_texts, found[6::2], found[7::2], lengths, strict=True),
     )
 
 

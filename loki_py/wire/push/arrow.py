@@ -28,7 +28,7 @@ _LINE = "line"
 
 
 def decode_batch(
-    batch: "pa.RecordBatch",
+    batch: pa.RecordBatch,
     labels: Sequence[str],
     *,
     decoded_bytes_max: int,
@@ -71,7 +71,7 @@ def decode_batch(
     return DecodedPush(entries, size_bytes)
 
 
-def _times_of(column: "pa.Array") -> "pa.Int64Array":
+def _times_of(column: pa.Array) -> pa.Int64Array:
     if pa.types.is_timestamp(column.type):
         column = column.cast(pa.timestamp("ns", column.type.tz))
     elif not pa.types.is_integer(column.type):
@@ -79,7 +79,7 @@ def _times_of(column: "pa.Array") -> "pa.Int64Array":
     return column.cast(pa.int64())
 
 
-def _texts_of(name: str, column: "pa.Array") -> pl.Series:
+def _texts_of(name: str, column: pa.Array) -> pl.Series:
     if pa.types.is_dictionary(column.type):
         return _texts_of(name, column.dictionary).gather(pl.Series(column.indices))
     kind = column.type

@@ -3,7 +3,7 @@
 import struct
 from collections.abc import Mapping, Sequence
 from itertools import accumulate, repeat
-from typing import Literal, NamedTuple, TypeAlias
+from typing import Literal, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -57,7 +57,7 @@ _BYTES_PER_CELL = 4
 
 _MALFORMED = 1
 _TIME_OUT_OF_RANGE = 2
-Numbers: TypeAlias = npt.NDArray[np.uint32]
+type Numbers = npt.NDArray[np.uint32]
 _NO_TEXTS = pa.array([], pa.large_string())
 
 
@@ -72,9 +72,9 @@ class PushColumns(NamedTuple):
     labels: Sequence[bytes]
     stream: StreamIndex
     timestamp_ns: Timestamps
-    line: "pa.LargeStringArray"
-    metadata: Mapping[str, "pa.LargeStringArray"]
-    metadata_rest: "pa.MapArray | None"
+    line: pa.LargeStringArray
+    metadata: Mapping[str, pa.LargeStringArray]
+    metadata_rest: pa.MapArray | None
     metadata_bytes: Rows | None
     row_edges: Sequence[int]
     stream_edges: Sequence[int]
@@ -154,7 +154,7 @@ def columns_of(
     spans = out.stream[: 3 * streams].tolist()
     after = out.counts_after.tolist()
     return PushColumns(
-        [*map(body.__getitem__, map(slice, spans[::3], spans[1::3]))],
+        [*map(body.__getitem__, map(slice, spans[::3], spans[1::3], strict=True))],
         np.arange(streams, dtype=np.uint32).repeat(spans[2::3]),
         out.time[:rows].copy(),
         copied_texts(out.line, out.line_offset, rows),
@@ -206,12 +206,12 @@ def _decoded(form: str, body: bytes, ends: bytes, capacity: Sequence[int]) -> _O
     return _Outputs._make(outputs)
 
 
-_Metadata: TypeAlias = (
+type _Metadata = (
     "tuple[Mapping[str, pa.LargeStringArray], pa.MapArray | None, Rows | None]"
 )
 
 
-def _laid_out(out: _Outputs, rows: int) -> "_Metadata | None":
+def _laid_out(out: _Outputs, rows: int) -> _Metadata | None:
     """Return the kernel's columns; None if it made none, or their UTF-8 is invalid."""
     is_done, count, has_empty, is_ascii = out.summary.tolist()
     if not is_done:
@@ -231,7 +231,7 @@ def _laid_out(out: _Outputs, rows: int) -> "_Metadata | None":
         names = [str(name[at[pair] : at[pair + 1]], "utf-8") for pair in firsts]
         if not is_ascii:
             values.validate(full=True)
-    except (UnicodeDecodeError, pa.ArrowInvalid):
+    except UnicodeDecodeError, pa.ArrowInvalid:
         return None
     columns = map(values.slice, range(0, cells, rows), repeat(rows))
     return dict(zip(names, columns, strict=True)), None, row_bytes
@@ -243,7 +243,7 @@ def _arranged(out: _Outputs, rows: int, pairs: int) -> _Metadata:
     return *metadata_columns(out.pair_row[:pairs], name, value, count=rows), None
 
 
-def copied_texts(data: Bytes, offsets: Rows, count: int) -> "pa.LargeStringArray":
+def copied_texts(data: Bytes, offsets: Rows, count: int) -> pa.LargeStringArray:
     """Copy the first `count` strings, replacing invalid UTF-8 with U+FFFD."""
     if not count:
         return _NO_TEXTS

@@ -48,7 +48,7 @@ def _values_of(batch: EntryBatch) -> pl.Series:
     return frame.select(pl.concat_str(pl.all(), pl.lit("],"))).to_series().rechunk()
 
 
-def _quoted(texts: "pa.Array") -> pl.Series:
+def _quoted(texts: pa.Array) -> pl.Series:
     """Return JSON strings; null stays null."""
     column = pl.Series("", texts)
     encoded = column.to_frame().to_struct().struct.json_encode()
@@ -56,7 +56,7 @@ def _quoted(texts: "pa.Array") -> pl.Series:
     return quoted.replace("null", None) if column.null_count() else quoted
 
 
-def _pairs_of_map(rest: "pa.MapArray") -> pl.Series:
+def _pairs_of_map(rest: pa.MapArray) -> pl.Series:
     pairs = (_quoted(rest.keys) + ":" + _quoted(rest.items)).rechunk()
     lists = pa.ListArray.from_arrays(rest.offsets, pairs.to_arrow())
     return pl.Series(lists).list.join(",").replace("", None)

@@ -16,7 +16,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import chain, islice
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 import numpy as np
@@ -86,7 +86,7 @@ class _Stream(msgspec.Struct, gc=False):
     values: list[_Entry | None] | None = None
 
 
-_Streams: TypeAlias = Sequence[_Stream | None]
+type _Streams = Sequence[_Stream | None]
 
 
 class _LegacyEntry(msgspec.Struct, gc=False):

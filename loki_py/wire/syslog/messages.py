@@ -48,13 +48,13 @@ class Messages(NamedTuple):
     priority: Bytes
     zone: Bytes
     time_ns: Timestamps
-    pairs: "tuple[Rows, pa.LargeStringArray, pa.LargeStringArray]"
-    stamp: "pa.LargeStringArray"
-    host: "pa.LargeStringArray"
-    program: "pa.LargeStringArray"
-    procid: "pa.LargeStringArray"
-    msgid: "pa.LargeStringArray"
-    line: "pa.LargeStringArray"
+    pairs: tuple[Rows, pa.LargeStringArray, pa.LargeStringArray]
+    stamp: pa.LargeStringArray
+    host: pa.LargeStringArray
+    program: pa.LargeStringArray
+    procid: pa.LargeStringArray
+    msgid: pa.LargeStringArray
+    line: pa.LargeStringArray
 
 
 def messages_of(frames: Frames, now_ns: int, zone_names: Iterable[str]) -> Messages:
@@ -82,6 +82,8 @@ def messages_of(frames: Frames, now_ns: int, zone_names: Iterable[str]) -> Messa
         *(names, by_pair, text, by_pair, *(text, by_row) * _FIELDS),
     )
     counts = int(pairs), int(pairs), *[rows] * _FIELDS
-    name, value, *fields = map(copied_texts, texts[::2], texts[1::2], counts)
+    name, value, *fields = map(
+        copied_texts, texts[::2], texts[1::2], counts, strict=True
+    )
     numbers = priority.copy(), zone.copy(), time_ns[:rows].copy()
     return Messages(*numbers, (pair_row[:pairs].copy(), name, value), *fields)

@@ -140,7 +140,7 @@ def similar_lines(rng):
         words = [rng.choice(varying) if each is None else each for each in fixed]
         if rng.random() < 0.1:
             gaps[rng.randrange(size)] = rng.choice(GAPS)
-        text = "".join(map(str.__add__, gaps, words)).removeprefix(" ")
+        text = "".join(map(str.__add__, gaps, words, strict=False)).removeprefix(" ")
         quoted = [json.dumps(word, ensure_ascii=False) for word in words]
         if kind == 0:
             yield text + end
@@ -148,7 +148,7 @@ def similar_lines(rng):
             values = [
                 w if w.isalnum() else q for w, q in zip(words, quoted, strict=True)
             ]
-            yield " ".join(map("{}={}".format, keys, values)) + end
+            yield " ".join(map("{}={}".format, keys, values, strict=False)) + end
         elif kind == 2:
             yield json.dumps({"a": words[0], "msg": text, "n": [words[-1]]}) + end
         else:

@@ -47,7 +47,7 @@ class Provider:
     def token(self, **changes):
         claims = {k: v for k, v in (CLAIMS | changes).items() if v is not None}
         headers = {"kid": self.key_id}
-        return jwt.encode(claims, self.key, algorithm="ES256", headers=headers)
+        return jwt.encode(claims, jwt.Key.load(self.key, "ES256"), headers=headers)
 
     def verifier(self):
         config = JwtConfig(jwks_file=str(self.file), audience="logs", issuer="us")
@@ -138,7 +138,7 @@ def test_token_with_non_string_algorithm_is_refused(provider):
 
 
 def test_token_signed_with_a_shared_secret_is_refused(provider):
-    token = jwt.encode(CLAIMS, "s" * 32, algorithm="HS256", headers={"kid": "k1"})
+    token = signed("s" * 32, "HS256", kid="k1")
 
     with pytest.raises(AccessDenied, match="token refused"):
         provider.verifier().verify(token)
@@ -180,7 +180,7 @@ def jwk_of(key, **members):
 
 
 def signed(key, algorithm, **headers):
-    return jwt.encode(CLAIMS, key, algorithm=algorithm, headers=headers)
+    return jwt.encode(CLAIMS, jwt.Key.load(key, algorithm), headers=headers)
 
 
 OCT = {"kty": "oct", "k": "c2VjcmV0" * 8}

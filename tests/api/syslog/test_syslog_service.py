@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import socket
-import ssl
 from types import SimpleNamespace
 
 import pytest
@@ -23,6 +22,7 @@ from loki_py.base.runtime.clock import SystemClock
 from loki_py.base.runtime.mirror import Mirror
 from loki_py.base.runtime.scheduler import Quotas
 from loki_py.base.time_units import HOUR_NS, MINUTE_NS
+from loki_py.client.pools import tls_context
 from loki_py.cluster.protocols import PER_STREAM_RATE_LIMIT, Discard, PushResult
 from loki_py.config.limits import StaticOverrides
 from loki_py.config.loader import parse_config
@@ -118,7 +118,7 @@ def tls_of(folder, *, is_mutual=False):
     if is_mutual:
         files += ", client_auth_type: RequireAndVerifyClientCert"
         files += f", client_ca_file: {authority.file}"
-    context = ssl.create_default_context(cafile=authority.file)
+    context = tls_context(authority.file)
     return f"syslog.tls_config={{{files}}}", context
 
 

@@ -3,7 +3,7 @@
 import sys
 
 import grpc
-from opentelemetry.exporter.otlp.proto.grpc._log_exporter import OTLPLogExporter
+from opentelemetry.exporter.otlp.proto.grpc.log_exporter import OTLPLogExporter
 from otlp_records import log_through
 
 _, app, compression, port = sys.argv[1:]

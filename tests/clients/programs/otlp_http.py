@@ -3,7 +3,7 @@
 import sys
 
 from opentelemetry.exporter.otlp.proto.http import Compression
-from opentelemetry.exporter.otlp.proto.http._log_exporter import OTLPLogExporter
+from opentelemetry.exporter.otlp.proto.http.log_exporter import OTLPLogExporter
 from otlp_records import log_through
 
 url, app, compression, _ = sys.argv[1:]

@@ -43,7 +43,7 @@ def outcome(evaluate, *args):
     """Return the result, or "refused" if the query fails."""
     try:
         return evaluate(*args)
-    except (QueryFailed, RequestRejected):
+    except QueryFailed, RequestRejected:
         return "refused"
 
 

@@ -116,4 +116,4 @@ def test_undeclared_stage_reads_all_columns_and_takes_no_shortcut():
 
 
 def test_every_stage_of_the_syntax_is_registered():
-    assert {kind.node for kind in registry.STAGES} == set(get_args(ast.Stage))
+    assert {kind.node for kind in registry.STAGES} == set(get_args(ast.Stage.__value__))

@@ -32,7 +32,7 @@ class _Inode:
     descriptor: int
     is_folder: bool
     content: bytes = b""
-    entries: dict[str, "_Inode"] = field(default_factory=dict)
+    entries: dict[str, _Inode] = field(default_factory=dict)
 
     def read(self) -> bytes:
         return os.pread(self.descriptor, os.fstat(self.descriptor).st_size, 0)
@@ -67,7 +67,7 @@ class Disk:
     def repair(self) -> None:
         self.used_ratio, self.error_ratio, self.slowness = _SOUND
 
-    def usage(self) -> "shutil._ntuple_diskusage":
+    def usage(self) -> shutil._ntuple_diskusage:
         used = int(TOTAL_BYTES * self.used_ratio)
         return shutil._ntuple_diskusage(TOTAL_BYTES, used, TOTAL_BYTES - used)
 

@@ -22,10 +22,10 @@ class GrpcNetwork:
 
     network: Network
 
-    def channel(self, address, _credentials, _options) -> "Channel":
+    def channel(self, address, _credentials, _options) -> Channel:
         return Channel(self.network, address)
 
-    def server(self, _options, *, calls_max) -> "Server":
+    def server(self, _options, *, calls_max) -> Server:
         return Server(self.network)
 
 
@@ -122,7 +122,7 @@ class _Responses:
     def __await__(self):
         return self.read().__await__()
 
-    def __aiter__(self) -> "_Responses":
+    def __aiter__(self) -> _Responses:
         return self
 
     async def __anext__(self) -> bytes:

@@ -56,7 +56,7 @@ class _Breakable(Coroutine):
 class Task(asyncio.Task):
     """A task hashed by its sequence number, so that task sets iterate repeatably."""
 
-    def __init__(self, work: Coroutine, *, loop: "Loop", **options: object) -> None:
+    def __init__(self, work: Coroutine, *, loop: Loop, **options: object) -> None:
         self._number = next(loop.task_numbers)
         super().__init__(work, loop=loop, **options)
 
@@ -115,7 +115,7 @@ class Loop(asyncio.BaseEventLoop):
     def _process_events(self, _events: list) -> None:
         pass
 
-    def _new_task(self, _loop: "Loop", work: Coroutine, **options: object) -> Task:
+    def _new_task(self, _loop: Loop, work: Coroutine, **options: object) -> Task:
         if getattr(work, "cr_code", None) is _restarting.__code__:
             task = Task(breakable := _Breakable(work), loop=self, **options)
             self.supervised[task] = breakable
@@ -138,6 +138,6 @@ class Loop(asyncio.BaseEventLoop):
             error.__cause__ = task._exception
             self._on_error(error)
 
-    def _report(self, _loop: "Loop", context: dict) -> None:
+    def _report(self, _loop: Loop, context: dict) -> None:
         if "exception" in context:
             self._on_error(context["exception"])

@@ -60,7 +60,7 @@ class Listener:
 
     loop: Loop
     handler: Handler
-    calls: dict["Call", asyncio.Task] = field(default_factory=dict)
+    calls: dict[Call, asyncio.Task] = field(default_factory=dict)
 
     def break_calls(self) -> None:
         for call in list(self.calls):

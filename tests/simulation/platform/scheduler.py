@@ -36,7 +36,7 @@ class Process:
     on_death: list[Callable[[], None]] = field(default_factory=list)
     is_alive: bool = True
     is_paused: bool = False
-    held: list[tuple["Fiber", int]] = field(default_factory=list)
+    held: list[tuple[Fiber, int]] = field(default_factory=list)
 
 
 class Fiber(greenlet.greenlet):

@@ -101,7 +101,7 @@ def read(reader, body):
     """Return a reader's result as a string, or None if it rejects the body."""
     try:
         return str(reader(body))
-    except (json_format.ParseError, ValidationFailed):
+    except json_format.ParseError, ValidationFailed:
         return None
 
 

@@ -428,7 +428,7 @@ def test_truncated_or_corrupted_body_is_decoded_or_rejected_cleanly():
     for body in cuts + flips:
         try:
             batch = decode(gzip.compress(body, 1), PROTO, content_encoding="gzip")
-        except (ValidationFailed, BodyTooLarge):
+        except ValidationFailed, BodyTooLarge:
             continue
         assert len(push_bodies.rows_of(batch)) == len(batch)
 
