@@ -192,7 +192,7 @@ class _TenantCopy:
                 receipt = self._client.insert_arrow(
                     staging, pa.table(_columns_of(batch) | columns)
                 )
-                have_receipts &= bool(receipt.written_rows or receipt.query_id())
+                have_receipts &= any(receipt.summary.values())
                 space.at_step("rows inserted")
         # The count detects repeated inserts, and inserts load-balanced to another
         # server. The staging table has the TTL too, which may have removed rows.

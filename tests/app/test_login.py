@@ -166,7 +166,7 @@ async def test_userinfo_is_not_asked_if_the_id_token_has_all_claims(store, provi
         ((401, {"sub": "user", "groups": "a"}), "status 401"),
         ((302, b""), "status 302"),
         ((200, b"eyJ.signed.claims"), "not a JSON object"),
-        ((200, b'{"sub": "\xff"}'), "UnicodeDecodeError"),
+        ((200, b'{"sub": "\xff"}'), "not a JSON object"),
         ((200, b" " * (discovery.DOCUMENT_BYTES_MAX + 1)), "more than 1048576 bytes"),
         ((200, {"sub": "another"}), "sub is not that of the ID token"),
     ],

@@ -59,9 +59,10 @@ def test_importing_an_s3_bucket_twice_stores_each_entry_once_for_all_tenants(
     server, tmp_path
 ):
     root, wanted = unpacked("v13-zstd-s3keys", tmp_path), expected("v13-zstd-s3keys")
+    paths = [*filter(os.path.isfile, root.rglob("*"))]  # before MinIO adds its own
     with minio_server.MinioServer(tmp_path / "minio") as minio:
         bucket, client = minio.new_bucket(), minio.client()
-        for path in filter(os.path.isfile, root.rglob("*")):
+        for path in paths:
             key = f"old/{path.relative_to(root)}"
             client.put_object(Bucket=bucket, Key=key, Body=path.read_bytes())
         client.close()

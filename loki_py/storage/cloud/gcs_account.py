@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 from loki_py.base.system.authorities import authorities_file_with
 from loki_py.base.system.extras import require_extra
 from loki_py.base.system.file_errors import described
+from loki_py.client.pools import tls_context
 from loki_py.config.storage_schema import GcsAccount
 from loki_py.storage.evidence import Reply
 
@@ -27,6 +28,7 @@ SCOPES = ["https://www.googleapis.com/auth/cloud-platform"]
 
 DEFAULT_URL = "https://storage.googleapis.com"
 
+HOSTS_MAX = 10
 CONNECTIONS_MAX = 32
 """How many connections are kept open for our own requests."""
 
@@ -75,13 +77,20 @@ class GcsAccess:
         self._credentials = _credentials_of(found)
         self._lock = threading.Lock()
         requests = import_module("requests")
-        self._session = requests.Session()
-        adapter = requests.adapters.HTTPAdapter(pool_maxsize=CONNECTIONS_MAX)
-        self._session.mount(self._url, adapter)
-        weakref.finalize(self, self._session.close)
         own = os.environ.get("REQUESTS_CA_BUNDLE") or os.environ.get("CURL_CA_BUNDLE")
         authorities = authorities_file_with(own or requests.certs.where())
         self._options = {"timeout": silence_s, "verify": authorities}
+        self._tls = tls_context(authorities)
+        self._session = self._new_session()
+        weakref.finalize(self, self._session.close)
+
+    def _new_session(self) -> Any:
+        requests = import_module("requests")
+        session, adapter = requests.Session(), requests.adapters.HTTPAdapter()
+        adapter.init_poolmanager(HOSTS_MAX, CONNECTIONS_MAX, ssl_context=self._tls)
+        for scheme in ("http://", "https://"):
+            session.mount(scheme, adapter)
+        return session
 
     def factory(self, bucket: str) -> Callable[..., GCSStore]:
         """Return a function from obstore's client options to a client."""
@@ -120,7 +129,8 @@ class GcsAccess:
         with self._lock:
             try:
                 if not credentials.valid:
-                    credentials.refresh(partial(Request(), **self._options))
+                    request = Request(self._new_session())  # it closes its session
+                    credentials.refresh(partial(request, **self._options))
             except GoogleAuthError as error:
                 raise ConnectionError(f"no token: {error}") from error
             token, expiry = credentials.token, credentials.expiry

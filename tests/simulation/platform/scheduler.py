@@ -9,6 +9,7 @@ import heapq
 import itertools
 import math
 import random
+from asyncio.tasks import _swap_current_task
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
@@ -52,6 +53,7 @@ class Fiber(greenlet.greenlet):
         super().__init__(parent=SCHEDULER.hub)
         self.process, self.work, self.ident = process, work, ident
         self.loop: Any = None
+        self.task: asyncio.Task | None = None
         self.waits = self.locks_count = 0
         self.locals: dict[object, dict[str, Any]] = {}
         self.ended = Signal()
@@ -204,8 +206,12 @@ class Scheduler:
         self.current = fiber
         if fiber.loop is not None:
             fiber.loop.activate()
+            _swap_current_task(fiber.loop, fiber.task)
         fiber.switch()
         if fiber.loop is not None:
+            # asyncio has one current task for the real thread, which fibers share.
+            asyncio._set_running_loop(fiber.loop)  # it may have ended
+            fiber.task = _swap_current_task(fiber.loop, None)
             asyncio._set_running_loop(None)
         self.current = None
 

@@ -77,6 +77,12 @@ class RLock(_Block):
         if self._count <= 0:
             self._release_save()
 
+    def locked(self) -> bool:
+        return self._lock.locked()
+
+    def _at_fork_reinit(self) -> None:
+        self.__init__()
+
     def _is_owned(self) -> bool:
         return self._owner == get_ident()
 
