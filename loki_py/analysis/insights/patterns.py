@@ -21,7 +21,7 @@ def top_patterns(counts: Counts, *, patterns_max: int) -> dict[str, Any]:
     keys = keys.with_columns(template=patterns.templates)
     totals = keys.group_by("template").agg(
         pl.sum("weight"),
-        pl.col("example").drop_nulls().first(),
+        pl.col("example").sort_by("first_ns", "example").drop_nulls().first(),
         pl.min("first_ns"),
         pl.max("last_ns"),
     )

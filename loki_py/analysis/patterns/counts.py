@@ -57,7 +57,8 @@ class Counts(NamedTuple):
     """How many lines have each masked text.
 
     Attributes:
-        messages: `id`, `text`, an `example` line or null, and `first_ns` and `last_ns`.
+        messages: `id`, `text`, the oldest line as `example` or null,
+            and `first_ns` and `last_ns`.
         lines: `id`, `service`, `level`, `step` and `weight`, a number of lines.
             Several rows may differ only in their weights.
         rows_masked: the lines from which these are known.
@@ -211,7 +212,7 @@ class MessageCounter:
             .group_by("id")
             .agg(
                 pl.first("text"),
-                pl.col("example").drop_nulls().first(),
+                pl.col("example").sort_by("first_ns", "example").drop_nulls().first(),
                 pl.min("first_ns"),
                 pl.max("last_ns"),
             )
@@ -256,8 +257,9 @@ def _messages_of(
     np.maximum.at(last_ns, text, times)
     examples = pa.nulls(len(texts), pa.large_string())
     if lines is not None:
+        oldest = np.flatnonzero(times == first_ns[text])
         row = np.full(len(texts), len(text))
-        np.minimum.at(row, text, np.arange(len(text)))
+        np.minimum.at(row, text[oldest], oldest)
         heads = lines.gather(row).str.head(EXAMPLE_CHARS_MAX)
         examples = heads.to_arrow(compat_level=pl.CompatLevel.oldest())
     return pa.table([texts, examples, first_ns, last_ns], [*_MESSAGE][1:])
