@@ -218,7 +218,9 @@ def test_divided_scans_and_flushes_give_the_results_of_one_process(server):
 @pytest.mark.parametrize("hot_tier_size", ["1GB", "0B"])
 def test_rows_that_shapes_decide_are_divided_and_cached(hot_tier_size):
     def line_of(n):
-        return f'{{"status":{500 + n % 3},"id":"{sha256(b"%d" % n).hexdigest()[:32]}"}}'
+        # The hot tier uses shapes only if most of a line is constant.
+        own, text = sha256(b"%d" % n).hexdigest()[:32], "request served " * 16
+        return f'{{"status":{500 + n % 3},"id":"{own}","msg":"{text}"}}'
 
     def counted(server, **asked):
         found = query(server, None, QUERIES[0], **asked)
