@@ -137,6 +137,7 @@ class Sandbox:
 
 
 _of_thread: dict[int, Sandbox] = {}
+_compiling = threading.Lock()
 
 
 def run(kernel: str, *arguments: Any) -> list[npt.NDArray[Any]]:
@@ -177,9 +178,14 @@ def _is_address_space_limited() -> bool:
     return resource.getrlimit(resource.RLIMIT_AS)[0] != resource.RLIM_INFINITY
 
 
-@cache
 def compiled() -> tuple[wasmtime.Engine, wasmtime.Module]:
     """Compile the kernels for this machine, once per process."""
+    with _compiling:  # `cache` alone would let each of the first threads compile
+        return _compiled()
+
+
+@cache
+def _compiled() -> tuple[wasmtime.Engine, wasmtime.Module]:
     config = wasmtime.Config()
     # Parallel compilation would leave threads behind, each with its own heap.
     config.parallel_compilation = False

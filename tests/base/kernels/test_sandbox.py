@@ -73,3 +73,14 @@ def test_kernel_outputs_stay_valid_after_release_memories():
 if __name__ == "__main__":
     access_out_of_bounds()
     sys.stdout.write("survived\n")
+
+
+def test_threads_that_start_together_compile_the_kernels_once():
+    code = """
+from concurrent.futures import ThreadPoolExecutor
+from loki_py.base.kernels.sandbox import compiled
+with ThreadPoolExecutor(8) as pool:
+    results = [*pool.map(lambda _: compiled(), range(8))]
+print(len({*map(id, results)}))
+"""
+    assert subprocess.check_output([sys.executable, "-c", code]) == b"1\n"
