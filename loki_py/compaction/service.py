@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from loki_py.base.runtime.logs import logger_of
-from loki_py.base.runtime.tasks import end_task, supervise
+from loki_py.base.runtime.tasks import end_task, for_each, supervise
 from loki_py.base.time_units import DAY_NS, MINUTE_NS, NS_PER_S
 from loki_py.compaction.audit import needs_audit
 from loki_py.compaction.catalog import folder_of
@@ -451,7 +451,7 @@ class Compactor:
                     report.interrupted(str(why))
                     own.has_backlog = True  # the next round forgets or resumes it
 
-        await asyncio.gather(*map(of_one, tenants))
+        await for_each(of_one, tenants)
 
     @contextlib.contextmanager
     def _working_on(self, report: Report) -> Iterator[None]:

@@ -5,4 +5,5 @@ packages follow the life of an entry: `wal` and `head`, then `blocks`, then `flu
 a start, `recovery` rebuilds the heads from the WAL, and `losses` has what is lost.
 
 Queriers are served by `scans`, with `range_digests`, and by `tails`. `metrics` counts.
+`stagger` spreads cuts and flushes over time.
 """

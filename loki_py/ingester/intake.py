@@ -16,6 +16,7 @@ from loki_py.ingester.blocks.cutter import Cutter
 from loki_py.ingester.head.generation import IngesterState
 from loki_py.ingester.head.stream_table import Refs
 from loki_py.ingester.metrics import IngesterMetrics
+from loki_py.ingester.stagger import staggered
 from loki_py.ingester.tails import Tails
 from loki_py.ingester.wal.log import Log
 from loki_py.ingester.wal.records import record_of
@@ -48,6 +49,7 @@ class Intake:
         disk_error: why the disk has no room for pushes; empty if it has.
     """
 
+    instance_id: str
     state: IngesterState
     rules: AdmissionRules
     wal: Log
@@ -80,11 +82,12 @@ class Intake:
         return _failing(unclaimed, group, admitted.result)
 
     def seal_if_due(self, now_ns: int) -> None:
-        if self.state.open.is_due(
-            bytes_max=self.config.head_bytes_max,
-            age_ns_max=self.config.head_age_ns_max,
-            now_ns=now_ns,
-        ):
+        generation = self.state.open
+        limits = self.config.head_bytes_max, self.config.head_age_ns_max
+        bytes_max, age_ns_max = (
+            staggered(limit, self.instance_id, generation.number) for limit in limits
+        )
+        if generation.is_due(bytes_max=bytes_max, age_ns_max=age_ns_max, now_ns=now_ns):
             self.cutter.seal()
 
     async def _append(

@@ -203,6 +203,7 @@ class Ingester:
             blocks,
             self._flusher,
             config,
+            instance_id=settings.instance_id,
             hot_tier=hot_tier,
             lanes=lanes,
             clock=clock,
@@ -224,6 +225,7 @@ class Ingester:
         config = self._config
         idle_ns = self._config.chunk_idle_ns
         self._intake = Intake(
+            instance_id=self._settings.instance_id,
             state=self._state,
             rules=self.rules,
             wal=self._wal,
@@ -554,7 +556,7 @@ class Ingester:
         self._damaged.start()
         segment_max = 0
         for local in list(self._blocks.files.values()):
-            register(local, self._blocks, self._state, is_recovered=True)
+            register(local, self._blocks, self._state)
             segment_max = max(segment_max, local.file.header.segment_max)
         wal_folder = self._settings.wal_folder
         delete_cut_segments(wal_folder, self._blocks.files.values())

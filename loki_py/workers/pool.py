@@ -16,7 +16,7 @@ from typing import Any, NamedTuple, Protocol
 from prometheus_client import CollectorRegistry
 
 from loki_py.base.runtime.logs import logger_of
-from loki_py.base.runtime.metrics import Metrics
+from loki_py.base.runtime.metrics import Metrics, snapshot_of
 from loki_py.base.runtime.mirror import Mirror
 from loki_py.base.runtime.tasks import (
     Tasks,
@@ -246,7 +246,7 @@ class WorkerPool:
         """Return the metrics of all processes; the last ones of a slow worker."""
         await asyncio.gather(*map(Worker.refresh_samples, self._started.values()))
         others = [self._retained, *(each.samples for each in self._started.values())]
-        return Totals([*self._registry.collect()], others)
+        return Totals((await snapshot_of(self._registry)).metrics, others)
 
     def _send_changes(self, worker: Worker, values: Mapping[str, object]) -> None:
         if changed := {n: v for n, v in values.items() if v != worker.mirrored[n]}:

@@ -13,6 +13,7 @@ from loki_py.api.dependencies import Limits, Tenant, TheIngester, ThisProcess
 from loki_py.api.http.requests import LokiRequest
 from loki_py.api.http.responses import EncodedResponse, json_response
 from loki_py.api.route import GET_POST, ActionRoute, LokiRoute
+from loki_py.base.runtime.metrics import snapshot_of
 from loki_py.config.loader import Mode, print_config
 from loki_py.errors import ValidationFailed
 
@@ -50,9 +51,10 @@ async def ready(process: ThisProcess) -> PlainTextResponse:
 async def metrics(process: ThisProcess) -> Response:
     """Metrics in Prometheus' text format."""
     if process.with_workers:
-        text = await asyncio.to_thread(generate_latest, await process.with_workers())
+        collector = await process.with_workers()
     else:
-        text = generate_latest(process.registry)
+        collector = await snapshot_of(process.registry)
+    text = await asyncio.to_thread(generate_latest, collector)
     return Response(text, media_type=_METRICS_TYPE)
 
 

@@ -1,5 +1,6 @@
 """The process's metrics: the registry, and the metrics common to all servers."""
 
+import asyncio
 import platform
 import threading
 import time
@@ -28,6 +29,8 @@ from loki_py.base.runtime.caches import CACHES, SizedCache
 from loki_py.base.runtime.logs import LogLevel
 from loki_py.base.runtime.lru import Lru
 from loki_py.base.time_units import NS_PER_S
+
+MANY_SAMPLES = 100
 
 TENANTS_MAX = 10_000
 """Only this many of the most recently active tenants have their own series."""
@@ -129,6 +132,26 @@ class TenantCounters(Collector):
             for labels, counts in found:
                 metric.add_metric(labels, counts[position], created=counts[-1])
             yield metric
+
+
+@dataclass(frozen=True, eq=False)
+class Snapshot(Collector):
+    """Metrics that were collected on the event loop; any thread may format them."""
+
+    metrics: Sequence[Metric]
+
+    def collect(self) -> Iterable[Metric]:
+        return self.metrics
+
+
+async def snapshot_of(registry: CollectorRegistry) -> Snapshot:
+    """Collect all metrics; let other tasks run after each one that has many series."""
+    metrics = []
+    for metric in registry.collect():
+        metrics.append(metric)
+        if len(metric.samples) > MANY_SAMPLES:
+            await asyncio.sleep(0)
+    return Snapshot(metrics)
 
 
 def new_registry(version: str) -> CollectorRegistry:

@@ -9,7 +9,16 @@ import random
 import re
 import threading
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Coroutine,
+    Iterable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from concurrent.futures import Future
 from contextlib import contextmanager
 from typing import Any, ClassVar, NamedTuple
@@ -27,6 +36,9 @@ STABLE_S = 300.0
 
 RESTART_S_MIN = 0.25
 RESTART_S_MAX = 30.0
+
+STEP_ITEMS_MAX = 16
+"""Work for many items, such as tenants, lets the event loop run after this many."""
 
 FAILURE_KEY = "task_failure"
 """The key of a `TaskFailure` in the context that an exception handler gets."""
@@ -241,3 +253,25 @@ async def all_of[T](calls: Sequence[Coroutine[Any, Any, T]]) -> list[T]:
     except BaseExceptionGroup as failures:
         raise failures.exceptions[0] from None
     return [task.result() for task in tasks]
+
+
+async def stepwise[T](
+    items: Iterable[T], step_items: int = STEP_ITEMS_MAX
+) -> AsyncIterator[T]:
+    """Yield the items, and let other tasks run after each `step_items` of them."""
+    for count, item in enumerate(items):
+        if count and not count % step_items:
+            await asyncio.sleep(0)
+        yield item
+
+
+async def for_each[T](
+    work: Callable[[T], Coroutine[Any, Any, None]], items: Iterable[T]
+) -> None:
+    """Like `all_of`, but start the calls stepwise, so that thousands hold up nobody."""
+    try:
+        async with asyncio.TaskGroup() as group:
+            async for item in stepwise(items):
+                group.create_task(work(item))
+    except BaseExceptionGroup as failures:
+        raise failures.exceptions[0] from None

@@ -18,7 +18,7 @@ from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.base.runtime.clock import new_ulid
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.scheduler import BackgroundJob
-from loki_py.base.runtime.tasks import supervise, unrecoverable
+from loki_py.base.runtime.tasks import stepwise, supervise, unrecoverable
 from loki_py.chunks.block.format import BlockFileHeader
 from loki_py.chunks.block.writer import encode_block_file
 from loki_py.chunks.pack.order import pack_order_of
@@ -127,7 +127,7 @@ ROOM_WAIT_SECONDS_MAX = 10.0
 RETRY_SECONDS = 1.0
 
 INDEXED_AT_ONCE_MAX = 4
-"""A cut lets the event loop run after it has indexed this many heads."""
+"""A cut lets the event loop run after it has indexed or replaced this many heads."""
 
 log = logger_of("ingester")
 
@@ -256,17 +256,16 @@ class Cutter:
         staged = {tenant: head.staged() for tenant, head in generation.heads.items()}
         copies = await asyncio.to_thread(background.run, _copies_of, staged)
         del staged  # it keeps the groups of the pushes in memory
-        snapshots = []
-        for snapshot in snapshots_of(generation, self._state.tables, copies):
-            snapshots.append(snapshot)
-            if not len(snapshots) % INDEXED_AT_ONCE_MAX:
-                await asyncio.sleep(0)
+        heads = snapshots_of(generation, self._state.tables, copies)
+        snapshots = [each async for each in stepwise(heads, INDEXED_AT_ONCE_MAX)]
         result = CutResult()
         local = await asyncio.to_thread(
             background.run, self._write, generation, snapshots, result
         )
         with unrecoverable():
-            self._complete_cut(generation, local, result)
+            steps = self._completion(generation, local, result)
+            async for _ in stepwise(steps, INDEXED_AT_ONCE_MAX):
+                pass
         self._freed.set()
         self._freed = asyncio.Event()
 
@@ -297,19 +296,27 @@ class Cutter:
             snapshots = [*snapshots_of(sealed[0], self._state.tables, {})]
             result = CutResult()
             local = self._write(sealed[0], snapshots, result)
-            self._complete_cut(sealed[0], local, result)
+            for _ in self._completion(sealed[0], local, result):
+                pass
         sealed.append(generation)
         return Generation(generation.number + 1)
 
-    def _complete_cut(
+    def _completion(
         self, generation: Generation, local: LocalFile, result: CutResult
-    ) -> None:
-        """Replace the generation's heads by the block file."""
-        register(local, self._blocks, self._state, is_recovered=False)
-        self._state.sealed.remove(generation)
-        self._wal.release([*generation.segments, *generation.partial_segments])
+    ) -> Iterator[None]:
+        """Replace the generation's heads by the block file; yield after each tenant.
+
+        Queries read the heads until the last step, and the file from then on.
+        """
+        for tenant in local.file.tenants:
+            _add_part(local, tenant, self._blocks, self._state, is_recovered=False)
+            yield
         for tenant, head in generation.heads.items():
             self._state.tables[tenant].use_counts[head.refs()] -= 1
+            yield
+        _add_file(local, self._blocks)
+        self._state.sealed.remove(generation)
+        self._wal.release([*generation.segments, *generation.partial_segments])
         self._metrics.cuts.inc()
         self._metrics.duplicates.inc(result.duplicates)
 
@@ -332,38 +339,50 @@ class Cutter:
         )
 
 
-def register(
-    local: LocalFile, blocks: BlockStore, state: IngesterState, *, is_recovered: bool
-) -> None:
-    """Add an open block file to the store and its streams to the tables.
-
-    Args:
-        is_recovered: whether an earlier process wrote the file. If not, the stream
-            tables already have the time bounds of the file's entries.
-    """
+def register(local: LocalFile, blocks: BlockStore, state: IngesterState) -> None:
+    """Add a block file of an earlier process to the store, and its streams."""
     for tenant in local.file.tenants:
-        table = state.table_of(tenant)
-        refs = _refs_of(local, tenant, blocks, table)
-        runs = local.file.stream_runs(tenant)
-        if is_recovered:
-            table.note_times(refs[runs.stream], runs.min_ns, runs.max_ns)
-            slots = table.slot[refs]
-            np.maximum.at(state.slots.window_end_ns, slots[runs.stream], runs.max_ns)
-            state.slots.appended_ns[slots] = local.created_ns
-        table.use_counts[refs] += 1
-        extent = local.file.extent(tenant)
-        local.parts[tenant] = TenantPart(
-            refs,
-            extent.line_bytes,
-            extent.min_ns,
-            extent.max_ns,
-            chunks=len(runs.stream),
-        )
-        state.appended_ns[tenant] = max(
-            state.appended_ns.get(tenant, 0), local.created_ns
-        )
+        _add_part(local, tenant, blocks, state, is_recovered=True)
+    _add_file(local, blocks)
+
+
+def _add_file(local: LocalFile, blocks: BlockStore) -> None:
     blocks.files[local.generation] = local
     local.release_pages()  # queries map the pages that they need
+
+
+def _add_part(
+    local: LocalFile,
+    tenant: str,
+    blocks: BlockStore,
+    state: IngesterState,
+    *,
+    is_recovered: bool,
+) -> None:
+    """Add a tenant's streams in a block file to its table.
+
+    Args:
+        is_recovered: whether an earlier process wrote the file. If not, the table
+            already has the time bounds of the file's entries.
+    """
+    table = state.table_of(tenant)
+    refs = _refs_of(local, tenant, blocks, table)
+    runs = local.file.stream_runs(tenant)
+    if is_recovered:
+        table.note_times(refs[runs.stream], runs.min_ns, runs.max_ns)
+        slots = table.slot[refs]
+        np.maximum.at(state.slots.window_end_ns, slots[runs.stream], runs.max_ns)
+        state.slots.appended_ns[slots] = local.created_ns
+    table.use_counts[refs] += 1
+    extent = local.file.extent(tenant)
+    local.parts[tenant] = TenantPart(
+        refs,
+        extent.line_bytes,
+        extent.min_ns,
+        extent.max_ns,
+        chunks=len(runs.stream),
+    )
+    state.appended_ns[tenant] = max(state.appended_ns.get(tenant, 0), local.created_ns)
 
 
 def _refs_of(

@@ -14,7 +14,7 @@ import msgspec
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.lanes import Lanes
 from loki_py.base.runtime.logs import logger_of
-from loki_py.base.runtime.tasks import report_failure
+from loki_py.base.runtime.tasks import for_each, report_failure
 from loki_py.base.time_units import MINUTE_NS
 from loki_py.errors import LokiError
 from loki_py.ingester.blocks.flush_records import DUPLICATES_UNCOUNTED, FlushRecord
@@ -124,13 +124,14 @@ class FlushAudit:
         # A tenant that always fails must not keep the others from being checked.
         tenants = sorted(by_tenant, key=self.errors.__contains__)
         dropping = {record.tenant for record in due}
-        checks = (
-            self._try(
-                t, [*by_tenant[t].values()], has_failed, is_quick=t not in dropping
+
+        async def check_one(tenant: str) -> None:
+            flushes = [*by_tenant[tenant].values()]
+            await self._try(
+                tenant, flushes, has_failed, is_quick=tenant not in dropping
             )
-            for t in tenants
-        )
-        await asyncio.gather(*checks)
+
+        await for_each(check_one, tenants)
         return True
 
     def end_trim(self) -> None:

@@ -59,4 +59,4 @@ class IdleStreams:
         await eviction.drop_replaced(
             tenant, blocks.packs_covered(part for _, part in blocks.parts_of(tenant))
         )
-        eviction.flushes.forget_idle_streams()
+        await eviction.flushes.forget_idle_streams()

@@ -16,7 +16,13 @@ from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.lanes import Lanes, is_small
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.scheduler import BackgroundJob
-from loki_py.base.runtime.tasks import end_task, report_failure, supervise
+from loki_py.base.runtime.tasks import (
+    end_task,
+    for_each,
+    report_failure,
+    stepwise,
+    supervise,
+)
 from loki_py.base.time_units import NS_PER_S
 from loki_py.config.schema import IngesterConfig
 from loki_py.errors import LokiError, Unavailable
@@ -32,6 +38,7 @@ from loki_py.ingester.flush.handover import (
 from loki_py.ingester.flush.hot_tier import HotTier
 from loki_py.ingester.head.generation import IngesterState
 from loki_py.ingester.metrics import IngesterMetrics
+from loki_py.ingester.stagger import staggered
 from loki_py.model.labels import LabelSet
 
 
@@ -71,6 +78,7 @@ class FlushScheduler:
         flusher: Flusher,
         config: IngesterConfig,
         *,
+        instance_id: str,
         hot_tier: HotTier,
         lanes: Lanes,
         clock: Clock,
@@ -81,6 +89,7 @@ class FlushScheduler:
         self._blocks = blocks
         self._flusher = flusher
         self._config = config
+        self._instance_id = instance_id
         self._hot_tier = hot_tier
         self._clock = clock
         self._metrics = metrics
@@ -122,7 +131,7 @@ class FlushScheduler:
         skips_recent = bool(_unflushed_tenants(files)) and not is_last
         await self.flush_files(files, successors)
         await self._hot_tier.check_all(skips_recent=skips_recent)
-        self.forget_idle_streams()
+        await self.forget_idle_streams()
 
     async def flush_files(
         self, files: Iterable[LocalFile], successors: Successors | None = None
@@ -138,7 +147,7 @@ class FlushScheduler:
                 except Exception as error:  # noqa: BLE001  # raised when all have ended
                     failures.append(error)
 
-        await asyncio.gather(*map(flush, _unflushed_tenants(files)))
+        await for_each(flush, _unflushed_tenants(files))
         for error in failures:
             raise error
 
@@ -157,7 +166,7 @@ class FlushScheduler:
         """Flush the tenants that are due; failed flushes are counted and repeated."""
         tenants = _unflushed_tenants(self._blocks.files.values())
         self.errors = {t: self.errors[t] for t in self.errors if t in tenants}
-        await asyncio.gather(*map(self._flush_if_due, tenants))
+        await for_each(self._flush_if_due, tenants)
         await self._enforce_limits()
 
     async def _flush_if_due(self, tenant: str) -> None:
@@ -191,7 +200,7 @@ class FlushScheduler:
             now_ns - min(local.created_ns for local in files),
             monotonic_ns - self._waiting_ns.setdefault(tenant, monotonic_ns),
         )
-        if age_ns > config.chunk_age_ns_max:
+        if age_ns > staggered(config.chunk_age_ns_max, self._instance_id, tenant):
             return FlushReason.MAX_AGE
         return FlushReason.FORCED if tenant in self.errors else None
 
@@ -307,13 +316,15 @@ class FlushScheduler:
 
     async def _enforce_limits(self) -> None:
         await self._hot_tier.trim()
-        self.forget_idle_streams()
+        await self.forget_idle_streams()
 
-    def forget_idle_streams(self) -> None:
+    async def forget_idle_streams(self) -> None:
         """Remove the idle streams that have no entries in any head or block file."""
         idle_ns = self._clock.now_ns() - self._config.chunk_idle_ns
         state = self._state
-        for tenant in state.tables:
+        async for tenant in stepwise([*state.tables]):
+            if tenant not in state.tables:
+                continue
             removed = state.remove_unused_streams(tenant, appended_before_ns=idle_ns)
             if removed:
                 self._metrics.streams_removed.labels(tenant).inc(removed)

@@ -5,7 +5,7 @@ import contextlib
 
 import pytest
 
-from loki_py.base.runtime.tasks import end_task
+from loki_py.base.runtime.tasks import STEP_ITEMS_MAX, end_task, for_each
 
 
 async def test_task_has_finished_when_end_task_returns():
@@ -60,3 +60,27 @@ async def test_caller_of_end_task_can_be_cancelled():
         await waiting
     may_end.set()
     await task
+
+
+async def test_other_tasks_run_while_many_calls_start():
+    events = []
+
+    async def work(number):
+        events.append(number)
+
+    asyncio.get_running_loop().call_soon(
+        asyncio.get_running_loop().call_soon, events.append, "push"
+    )
+    await for_each(work, range(1_000))
+
+    assert events.index("push") <= STEP_ITEMS_MAX
+    assert [each for each in events if each != "push"] == [*range(1_000)]
+
+
+async def test_failure_for_one_item_is_raised_and_cancels_the_others():
+    async def work(number):
+        await asyncio.sleep(3_600 * number)
+        raise KeyError(number)
+
+    with pytest.raises(KeyError, match="0"):
+        await for_each(work, range(100))
