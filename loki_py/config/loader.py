@@ -21,7 +21,7 @@ from loki_py.config.validation_errors import error_messages
 from loki_py.config.yaml_text import parse_scalar, parse_yaml
 from loki_py.errors import ConfigInvalid
 
-type KeyTree = Mapping[str, "KeyTree | None"]
+type KeyTree = Mapping[str, KeyTree | None]
 
 LOKIS_DEFAULTS = {"auth_enabled": "true", "compactor.retention_enabled": "false"}
 """For a file or a command line that was written for Loki, which needs a schema."""

@@ -22,7 +22,7 @@ from dataclasses import dataclass, field
 from functools import cache
 from pkgutil import get_data
 
-type Tree = "dict[str, Tree]"
+type Tree = dict[str, Tree]
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,7 +15,7 @@ if TYPE_CHECKING:  # the client commands import this module, and must start quic
 MESSAGES_MAX = 10
 """Maximum problems, and warnings, shown per source; further ones are only counted."""
 
-type LineNumbers = "Sequence[int] | npt.NDArray[np.int64]"
+type LineNumbers = Sequence[int] | npt.NDArray[np.int64]
 
 
 class Skip(StrEnum):

@@ -27,7 +27,7 @@ _TOKEN = re.compile(
 _SIMPLE_SHAPE = re.compile(r".?|\**[ac][|*]*")
 """Matches the signs (`_sign_of`) of a simple alternative, which has at most three."""
 
-type _Item = "str | tuple[_Alternative, ...]"
+type _Item = str | tuple[_Alternative, ...]
 """A character, `_ANY_TEXT`, `_SOME_TEXT`, or the alternatives of a group."""
 
 type _Alternative = tuple[_Item, ...]

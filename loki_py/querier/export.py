@@ -29,7 +29,7 @@ from loki_py.querier.sources.federation import with_tenants_apart
 from loki_py.scan.scopes import END_NS
 from loki_py.scan.spec import TIMES_ONLY, Scan
 
-type Send = "Callable[[pa.RecordBatch], None]"
+type Send = Callable[[pa.RecordBatch], None]
 
 COLUMNS_MAX = 256
 POINTS_MAX = 11_000

@@ -69,7 +69,8 @@ class Endpoint:
 
     def __init__(self, target: Target) -> None:
         self._target = target
-        self._managers: dict[tuple[str, bool], urllib3.PoolManager] = {}  # by proxy
+        # By proxy, and by whether the URL has TLS.
+        self._managers: dict[tuple[str, bool], urllib3.PoolManager] = {}
 
     def post(self, body: bytes, headers: Mapping[str, str]) -> bytes:
         """Return the body of a successful response. Raises: RequestFailed."""

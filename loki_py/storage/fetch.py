@@ -13,7 +13,7 @@ import pyarrow as pa
 from loki_py.chunks.pack.byte_ranges import ByteRange, coalesce
 from loki_py.errors import TruncatedData
 
-type ReadRange = Callable[[int, int], "bytes | pa.Buffer"]
+type ReadRange = Callable[[int, int], bytes | pa.Buffer]
 """Returns the bytes of one object at an offset and length. Blocking."""
 
 type Buffers = list[tuple[int, pa.Buffer]]

@@ -12,7 +12,7 @@ from loki_py.base.system.child_process import call_back, serve
 if TYPE_CHECKING:
     from loki_py.wire.bodies import Decoder
 
-type _Request = "tuple[type[Decoder], memoryview, dict[str, Any]]"
+type _Request = tuple[type[Decoder], memoryview, dict[str, Any]]
 
 
 def _handler_of(_settings: None) -> Callable[[_Request], object]:

@@ -18,7 +18,7 @@ from loki_py.model.batch import EntryBatch, Rows, total_bytes_of
 from loki_py.shapes.encoding import encode_block
 from loki_py.shapes.masked import Detail, MaskedLines
 
-type Shaper = Callable[["pa.LargeStringArray", int], MaskedLines]
+type Shaper = Callable[[pa.LargeStringArray, int], MaskedLines]
 """Masks lines, given a budget for the compressed result in bytes."""
 
 ROWS_MIN = 256

@@ -30,7 +30,7 @@ from loki_py.logql.template.bounds import check_labels
 from loki_py.model.batch import joined_arrays
 from loki_py.shapes.texts import Shapes
 
-type Lines = "pl.Series | pa.Array | Shapes"
+type Lines = pl.Series | pa.Array | Shapes
 type Path = tuple[str | int, ...]
 """A JSON path: a sequence of object keys and array indices."""
 

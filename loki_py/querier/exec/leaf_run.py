@@ -56,7 +56,7 @@ WAITING_AHEAD_MIN = 8
 """Such a leaf may read this many batches at once if their reads wait."""
 
 _PLACE = attrgetter("place")
-type _Waiting = "dict[Batch, Future[Any]]"
+type _Waiting = dict[Batch, Future[Any]]
 
 
 class Threads(NamedTuple):
