@@ -3,6 +3,7 @@
 Output to a file or a pipe is not escaped.
 """
 
+import re
 import sys
 from pathlib import Path
 from typing import TextIO
@@ -36,6 +37,8 @@ HINTS = {
 }
 """The hint that is printed after a failed request, by HTTP status (0: no response)."""
 
+_CLOSED = re.compile("Broken pipe|Connection reset|closed connection|ALERT_|EOF")
+
 
 def hint_for(error: Exception) -> str:
     """Return what to do about a failed request; empty if there is no advice."""
@@ -44,6 +47,13 @@ def hint_for(error: Exception) -> str:
         return "With --allow-partial-response, loki-py shows what is there."
     if status == 400 and "time range exceeds the limit" in str(error):
         return "--since, or --from and --to, choose a shorter range."
+    if status == 0 and "CERTIFICATE_VERIFY_FAILED" in str(error):
+        return "--ca-cert names the authority of the server's certificate."
+    if status == 0 and _CLOSED.search(str(error)):
+        return (
+            "The server has closed the connection. If it has TLS, use https://; for"
+            " mutual TLS, add --cert and --key."
+        )
     return HINTS.get(status, "")
 
 

@@ -152,6 +152,23 @@ def test_client_handler_and_command_line_support_mutual_tls(mutual, run):
     assert status == 0, err
 
 
+@pytest.mark.parametrize(
+    ("scheme", "trusts", "advice"),
+    [
+        ("https", False, "--ca-cert names"),
+        ("https", True, "add --cert and --key"),
+        ("http", False, "use https://"),
+    ],
+)
+def test_hint_after_a_tls_failure_names_the_option(mutual, run, scheme, trusts, advice):
+    options = [f"--ca-cert={mutual['ca_file']}"] if trusts else []
+    url = mutual["url"].replace("https", scheme)
+
+    status, _, err = run("labels", f"--addr={url}", *options)
+
+    assert (status, advice in err) == (1, True), err
+
+
 def test_mutual_tls_fails_without_a_client_certificate(mutual):
     del mutual["cert_file"], mutual["key_file"]
 
