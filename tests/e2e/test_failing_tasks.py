@@ -44,7 +44,7 @@ def test_cut_that_runs_out_of_memory_is_logged_counted_and_repeated(tmp_path):
 
 
 @pytest.mark.parametrize(
-    "method", ["blocks.cutter.Cutter._complete_cut", "wal.log.Log._sync_or_close"]
+    "method", ["blocks.cutter.Cutter._completion", "wal.log.Log._sync_or_close"]
 )
 def test_failure_that_leaves_the_state_unknown_exits_with_status_1(tmp_path, method):
     entry = time.time_ns(), "line"
