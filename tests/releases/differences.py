@@ -37,6 +37,8 @@ OUTDATED_TESTS = {
     "test_cluster_of_loki_without_a_replication_factor_gets_a_note": "one replica",
     "tests/client/test_client.py::"
     "test_paging_stops_at_the_limit": "no request for one more entry",
+    "tests/client/test_clients_page.py::"
+    "test_documented_client_versions_match_the_pinned_versions": "older libraries",
     "tests/client/test_proxies.py::"
     "test_a_tail_goes_through_the_proxy": "no query before the tail",
     "tests/client/test_tail.py::"
