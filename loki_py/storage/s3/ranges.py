@@ -63,6 +63,7 @@ class RangeClient:
         self._has_proxy = bool(
             {"http", "https", "all"} & {*urllib.request.getproxies()}
         )
+        authorities = authorities_of(http)
         self._pools = urllib3.PoolManager(
             maxsize=http.connections_max,
             retries=False,
@@ -71,9 +72,8 @@ class RangeClient:
                 read=http.silence_ns_max / NS_PER_S,
             ),
             cert_reqs=ssl.CERT_NONE if http.insecure_skip_verify else ssl.CERT_REQUIRED,
-            ssl_context=tls_context(
-                authorities_of(http), verify=not http.insecure_skip_verify
-            ),
+            ssl_context=tls_context(authorities, verify=not http.insecure_skip_verify),
+            ca_certs=authorities or None,  # each connection reads a renewed file
             socket_options=[
                 (socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),
                 (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
