@@ -40,6 +40,7 @@ list.detailOf = detailOf;
 let controller = initialLoad?.controller ?? new AbortController();
 let panelsKey = "";
 let session = null;
+let latestLogin = null;
 let refreshTimer = 0;
 let viewBeforeContext = "lines";
 /** Whether the view shows the result of the current state, whatever the panels show. */
@@ -170,7 +171,7 @@ async function drawPanels(query, range, signal, needsPanels) {
 
 async function explainEmptyResult(query, range, signal) {
   const hints = await import("./hints.js");
-  if (!session) await logIn(); // shows the tenant, which may be why nothing is found
+  await loggedIn(); // shows the tenant, which may be why nothing is found
   if (signal.aborted) return;
   [view.hidden, lineHost.hidden, overview.hidden] = [false, true, true];
   // Searching other time ranges is best effort: limits may reject the queries.
@@ -281,19 +282,24 @@ function focusResults() {
   else list.choose(Math.max(0, list.chosen));
 }
 
-async function logIn() {
-  session = await (await import("./login.js")).logIn();
+function logIn() {
+  latestLogin = import("./login.js").then(async (login) => (session = await login.logIn()));
+  return latestLogin;
 }
+
+/** Resolve to the session once it is known; to null if the store does not respond. */
+const loggedIn = () => session ?? (latestLogin ?? logIn()).catch(() => (latestLogin = null));
 
 const isRestricted = () => session?.selectors.length > 0;
 const refresh = () => show({ isFresh: true });
 const openViews = async () =>
-  (await import("./views.js")).openViews(session, (typed) => {
+  (await import("./views.js")).openViews(await loggedIn(), (typed) => {
     showQuery(typed);
     runQuery();
   });
 
 async function openAlert() {
+  await loggedIn();
   if (isRestricted()) return showToast("Alerts need access to all streams of the tenant");
   if (isEdited()) await runQuery();
   if (isEdited()) return; // the text has an error, and the state has the previous search
@@ -310,7 +316,8 @@ function leaveView() {
 
 const toggleLive = () => (state.view === "live" ? leaveView() : go({ view: "live" }));
 
-function openMore() {
+async function openMore() {
+  await loggedIn();
   openMenu(
     byId("more"),
     item("Saved views and history", openViews),
@@ -351,4 +358,4 @@ byId("alert").addEventListener("click", openAlert);
 byId("live").addEventListener("click", toggleLive);
 byId("more").addEventListener("click", openMore);
 // Most stores need no token, so load the lines before checking the session.
-show({ preloaded: initialLoad }).then(() => session ?? logIn());
+show({ preloaded: initialLoad }).then(loggedIn);

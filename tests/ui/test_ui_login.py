@@ -131,8 +131,11 @@ def test_cross_origin_pages_cannot_use_the_session_cookie(
 
 
 def test_logout_deletes_the_session_cookie(reader):
+    """The menu is opened while the first query runs, before the session is fetched."""
+    reader.page.route("**/query_range?*", lambda _: None)
     page = reader.open()
     page.locator("#more").click()
+    page.unroute("**/query_range?*")
     page.get_by_role("button", name="Log out ann").click()
 
     expect(page.get_by_label("Token")).to_be_visible()
