@@ -22,7 +22,7 @@ from loki_py.base.encoding.ulid import created_ns_of
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.lanes import Lanes
 from loki_py.base.runtime.logs import logger_of
-from loki_py.base.runtime.tasks import end_task, supervise
+from loki_py.base.runtime.tasks import end_task, stepwise, supervise
 from loki_py.base.time_units import NS_PER_S
 from loki_py.cluster.protocols import (
     OnDecided,
@@ -502,6 +502,7 @@ class Ingester:
     async def _tick_forever(self) -> None:
         while True:
             self._tick()
+            await self._count_streams()
             if self._damaged:
                 await self._erase_damaged()
             await asyncio.sleep(TICK_SECONDS)
@@ -534,10 +535,13 @@ class Ingester:
         metrics.wal_bytes_in_use.set(self._wal.size_bytes)
         files = self._blocks.files.values()
         metrics.block_file_bytes.set(sum(local.file.file_bytes for local in files))
+
+    async def _count_streams(self) -> None:
+        """Forget the tenants without streams, and set the gauges of the others."""
         for tenant in self._state.forget_idle_tenants():
-            metrics.forget(tenant)
-        for tenant, table in self._state.tables.items():
-            metrics.streams.labels(tenant).set(len(table))
+            self._metrics.forget(tenant)
+        async for tenant, table in stepwise([*self._state.tables.items()]):
+            self._metrics.streams.labels(tenant).set(len(table))
 
     def _notify_flushed(self, tenant: str, key: str, data: bytes) -> None:
         if self._claims is not None:

@@ -268,6 +268,11 @@ class Cutter:
                 pass
         self._freed.set()
         self._freed = asyncio.Event()
+        # Freeing the memory of thousands of heads takes time too.
+        async for tenant in stepwise([*generation.heads]):
+            del generation.heads[tenant]
+            copies.pop(tenant, None)
+            del snapshots[-1:]
 
     def open_replayed(self, generation: Generation) -> None:
         """Make the last generation of the WAL replay the open generation.

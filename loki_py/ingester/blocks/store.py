@@ -340,6 +340,11 @@ class BlockStore:
         """Return the generations of the block files of a flush in the hot tier."""
         return self._generations[record.ulid]
 
+    def records_of(self, tenant: str) -> list[FlushRecord]:
+        """Return the records of the tenant's flushes in the hot tier."""
+        ulids = dict.fromkeys(part.flushed for _, part in self.parts_of(tenant))
+        return [self.records[ulid] for ulid in ulids if ulid]
+
     def unflushed(self, tenant: str) -> list[LocalFile]:
         """Return the files with unflushed entries of the tenant, oldest first."""
         return [file for file, part in self.parts_of(tenant) if not part.flushed]
@@ -390,7 +395,8 @@ class BlockStore:
 
         Raises: OSError; the next call tries again.
         """
-        ulids = self._forget_unused()
+        has_emptied_file = not all(file.parts for file in self.files.values())
+        ulids = self._forget_unused() if has_emptied_file else []
         if self.has_unused or ulids:
             await asyncio.to_thread(self._delete, ulids)
 

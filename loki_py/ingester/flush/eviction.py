@@ -88,9 +88,8 @@ class Eviction:
 
     async def drop_replaced(self, tenant: str, packs: Collection[str]) -> None:
         """See `LocalCopies.drop_replaced`."""
-        self.hot_tier.mark_replaced(tenant, frozenset(packs))
         try:
-            await self.hot_tier.trim()
+            await self.hot_tier.drop_replaced(tenant, frozenset(packs))
         except OSError as error:
             log.warning("copies not dropped", tenant=tenant, reason=str(error))
 

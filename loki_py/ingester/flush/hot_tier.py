@@ -14,6 +14,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
 
 from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.tasks import stepwise
 from loki_py.base.time_units import DAY_NS, MINUTE_NS
 from loki_py.config.schema import IngesterConfig
 from loki_py.errors import Unavailable
@@ -74,16 +75,22 @@ class HotTier:
         """Return the size of the files that hold only flushed entries; any thread."""
         return sum(local.file.file_bytes for local in self._blocks.hot_files())
 
-    def mark_replaced(self, tenant: str, packs: Collection[str]) -> None:
-        """Have `trim` drop the flushes whose packs were replaced by compaction.
+    async def drop_replaced(self, tenant: str, packs: Collection[str]) -> None:
+        """Drop the flushes whose packs were replaced by compaction.
 
-        Otherwise queries would read both the block files and the merged pack.
+        Otherwise queries would read both the block files and the merged pack. It is
+        called for each merge, so it looks at no other tenant. A flush that must stay
+        for a while is left to `trim`.
+
+        Raises: as `trim`.
         """
-        self._audit.replaced.update(
-            record.ulid
-            for record in self._blocks.records.values()
-            if record.tenant == tenant and any(pack in packs for pack in record.packs)
-        )
+        replaced = [
+            record
+            for record in self._blocks.records_of(tenant)
+            if any(pack in packs for pack in record.packs)
+        ]
+        self._audit.replaced.update(record.ulid for record in replaced)
+        await asyncio.shield(self._drop_if_old_enough(replaced))
 
     def mark_evicted(self, files: Iterable[LocalFile]) -> None:
         """Have `trim` drop the flushes of all tenants in these files."""
@@ -96,8 +103,7 @@ class HotTier:
 
     def is_visible(self, flush: str) -> bool:
         """Return whether every querier can see the flush with this ULID."""
-        now_ns = self._clock.monotonic_ns()
-        return now_ns - self._seen_ns.setdefault(flush, now_ns) >= self._index_lag_ns
+        return self._age_ns_of(flush) >= self._index_lag_ns
 
     def readable_parts(self, tenant: str) -> list[tuple[LocalFile, TenantPart]]:
         """Return a tenant's parts, without damaged flushes whose packs can be read."""
@@ -142,40 +148,74 @@ class HotTier:
         async with self._deleting:
             return
 
+    def _age_ns_of(self, flush: str) -> int:
+        now_ns = self._clock.monotonic_ns()
+        return now_ns - self._seen_ns.setdefault(flush, now_ns)
+
+    async def _drop_if_old_enough(self, records: Iterable[FlushRecord]) -> None:
+        age_ns_min = max(self._index_lag_ns, self._config.chunk_retain_ns)
+        async with self._deleting:
+            await self._drop_all(
+                record
+                for record in records
+                if record.ulid in self._blocks.records  # unless a trim came first
+                and self._age_ns_of(record.ulid) >= age_ns_min
+            )
+
     async def _trim(
         self, bytes_max: int | None, *, unseen_ns_max: float = math.inf
     ) -> None:
         audit = self._audit
         async with self._deleting:
-            due = [*self._due(bytes_max)]
+            due = await self._due(bytes_max)
             if await audit.check(due, audit.in_doubt(age_ns_max=unseen_ns_max)):
-                due = [*self._due(bytes_max)]
-            dropped = [*filter(audit.may_drop, due)]
-            merged = [record for record in dropped if record.ulid in audit.replaced]
-            audit.end_trim()
-            for record in dropped:
-                self._drop(record)
-            await self._blocks.delete_unused()
-            if merged:
-                await asyncio.to_thread(self._blocks.mark_merged, merged)
+                due = await self._due(bytes_max)
+            try:
+                await self._drop_all(due)
+            finally:
+                audit.end_trim()
         self._evicted.intersection_update(self._blocks.files)
 
-    def _due(self, bytes_max: int | None) -> Iterator[FlushRecord]:
-        """Yield the flushes to drop, oldest first."""
-        config, records = self._config, self._blocks.records
+    async def _drop_all(self, records: Iterable[FlushRecord]) -> None:
+        """Drop those of the flushes that the audit allows; needs `_deleting`."""
+        merged = []
+        async for record in stepwise(records):
+            if self._audit.may_drop(record):
+                if record.ulid in self._audit.replaced:
+                    merged.append(record)
+                self._drop(record)
+        await self._blocks.delete_unused()
+        if merged:
+            await asyncio.to_thread(self._blocks.mark_merged, merged)
+
+    async def _due(self, bytes_max: int | None) -> list[FlushRecord]:
+        """Return the flushes to drop, oldest first; needs `_deleting`.
+
+        There is a flush for each tenant, several times a day, so a thread goes through
+        them. Flushes may be added meanwhile, but none is dropped.
+        """
+        records = [*self._blocks.records.values()]
         now_ns = self._clock.monotonic_ns()
-        self._seen_ns = {ulid: self._seen_ns.get(ulid, now_ns) for ulid in records}
+        self._seen_ns = {r.ulid: self._seen_ns.get(r.ulid, now_ns) for r in records}
+        if not records:
+            return []
+        return await asyncio.to_thread(list, self._due_among(records, bytes_max))
+
+    def _due_among(
+        self, records: Iterable[FlushRecord], bytes_max: int | None
+    ) -> Iterator[FlushRecord]:
+        config = self._config
         count_max = max(HOT_FILES_MIN, config.hot_tier_bytes_max // HOT_FILE_BYTES)
         retain_ns = 0
         if bytes_max is None:
             bytes_max, retain_ns = config.hot_tier_bytes_max, config.chunk_retain_ns
-        size_bytes, count = self.size_bytes(), len(self._blocks.hot_files())
+        hot_files = self._blocks.hot_files()
+        size_bytes = sum(local.file.file_bytes for local in hot_files)
+        count = len(hot_files)
         generations_of = self._blocks.generations_of
         dropped_parts = Counter[int]()  # by generation
-        for record in sorted(
-            records.values(), key=lambda each: max(generations_of(each))
-        ):
-            age_ns = now_ns - self._seen_ns[record.ulid]
+        for record in sorted(records, key=lambda each: max(generations_of(each))):
+            age_ns = self._age_ns_of(record.ulid)
             is_over = size_bytes > bytes_max or count > count_max
             is_due = age_ns >= retain_ns and (is_over or self._is_stale(record))
             is_evicted = not self._evicted.isdisjoint(generations_of(record))

@@ -250,6 +250,28 @@ async def test_keys_of_flushed_objects_use_the_day_of_the_newest_entry(
     ]
 
 
+async def test_drop_of_replaced_flushes_does_not_look_at_other_tenants(
+    tmp_path, monkeypatch
+):
+    """Otherwise a round of merges would take time in the square of the tenants."""
+    rig = IngesterRig(tmp_path)
+    async with rig.ingester() as ingester:
+        for tenant in ("t", "other"):
+            await ingester.push(group_of(tenant, rig.batch(*THREE)))
+        await ingester.flush()
+        blocks, seen = ingester._blocks, set()
+
+        def generations_of(record, real=blocks.generations_of):
+            seen.add(record.tenant)
+            return real(record)
+
+        monkeypatch.setattr(blocks, "generations_of", generations_of)
+        await ingester.drop_replaced("t", list(rig.store.list("t/packs/")))
+
+        assert seen == {"t"}
+        assert [record.tenant for record in blocks.records.values()] == ["other"]
+
+
 async def test_cancelled_call_does_not_let_two_threads_delete_the_same_files(
     tmp_path, monkeypatch
 ):

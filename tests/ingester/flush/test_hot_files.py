@@ -78,12 +78,12 @@ async def test_tenant_without_streams_is_forgotten_until_it_pushes_again(tmp_pat
         await ingester.push(group_of("t", rig.batch((0, 0, "old"))))
         await tail.poll()
         await ingester.flush()
-        ingester._tick()
+        await ingester._count_streams()
         assert shown_tenants(ingester) == {"t"}
 
         rig.clock.advance(rig.config.chunk_idle_ns + SECOND)
         await ingester.flush()
-        ingester._tick()
+        await ingester._count_streams()
         assert shown_tenants(ingester) == set()
         assert ingester._state.tables == ingester._state.appended_ns == {}
 
