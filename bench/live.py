@@ -21,6 +21,7 @@ import argparse
 import asyncio
 import collections
 import contextlib
+import gc
 import itertools
 import json
 import resource
@@ -64,7 +65,7 @@ from launcher.etcd import Etcd
 
 PHASES = (
     "idle", "agents", "tails", "dashboards", "panels", "most_panels", "scans",
-    "most_pushes", "half_load", "merge", "overload",
+    "beside_scans", "most_pushes", "half_load", "merge", "overload",
 )  # fmt: skip
 CLIENTS, OVERLOAD_CLIENTS = 48, 192
 """The number of concurrent connections in the phases `most_pushes` and `overload`."""
@@ -81,8 +82,8 @@ BURST_S = 8
 """The duration of `most_panels`, `most_pushes`, `half_load` and `overload`."""
 SCANS = 5
 """How often the phase `scans` requests each panel."""
-BURST_PUSHES_MAX, BURST_LINES_MAX = 25_000, 1_000_000
-"""The most pushes and lines prebuilt for a burst; it ends when they run out."""
+PREBUILT_PUSHES_MAX, PREBUILT_LINES_MAX = 25_000, 1_000_000
+"""The most pushes and lines built in advance; a burst ends when they run out."""
 COUNTED_ROUNDS = 10
 """How often `--calls` repeats an operation; it reports the smallest count."""
 QUIET_S = 0.3
@@ -121,13 +122,15 @@ class Run:
         self._pusher = Pusher(nodes[: args.members])
         self._readers = nodes[args.members :] or nodes
         self._most_pushes_per_s = 0.0
+        self._prebuilt_max = min(PREBUILT_PUSHES_MAX, PREBUILT_LINES_MAX // args.lines)
         self.records: list[dict] = []
 
     async def run(self) -> None:
         for phase in PHASES:
             is_ours = self._nodes[0].name == Store.name
-            if phase in self._args.phases and (is_ours or phase != "scans"):
+            if phase in self._args.phases and (is_ours or not phase.endswith("scans")):
                 self._report(phase, **await getattr(self, f"_{phase}_phase")())
+            gc.collect()
             if phase == "idle":  # only this phase has an empty store
                 await self._history()
         counters = counters_of(self._nodes)
@@ -151,16 +154,24 @@ class Run:
         )
         return summary_of(sent)
 
-    async def _push_live(self) -> dict[str, object]:
-        """Let each agent push the lines of its last period, once a period."""
+    def _push_live(self, prebuilt_max: int = 0) -> Awaitable[dict[str, object]]:
+        """Let each agent push the lines of its last period, once a period.
+
+        The first period's pushes are built at once, or more if `prebuilt_max` is
+        larger. Otherwise the time that this takes would count as their latency.
+        """
         args, agents, begin_ns = self._args, self._agents, time.time_ns()
 
-        def push_of(number: int) -> Request:
+        def built(number: int) -> Request:
             periods, agent = divmod(number, args.agents)
             return agents.push(agents.all[agent], begin_ns + periods * agents.period_ns)
 
+        def push_of(number: int) -> Request:
+            return prebuilt[number] if number < len(prebuilt) else built(number)
+
         count = args.seconds // args.period * args.agents
-        return await self._push_paced(push_of, count, args.agents / args.period)
+        prebuilt = [*map(built, range(min(count, max(args.agents, prebuilt_max))))]
+        return self._push_paced(push_of, count, args.agents / args.period)
 
     def _prepared_pushes(self, count: int) -> list[Request]:
         """Build pushes in advance, so that the client uses little CPU when sending."""
@@ -191,8 +202,9 @@ class Run:
         return figures | of_etcd
 
     async def _agents_phase(self) -> dict[str, object]:
+        pushing = self._push_live(self._prebuilt_max)
         with push_costs(self._nodes) as figures:
-            figures.update(await self._push_live())
+            figures.update(await pushing)
         return figures
 
     async def _tails_phase(self) -> dict[str, object]:
@@ -282,6 +294,18 @@ class Run:
         cpu_s = figures["cores"] * figures["seconds"]
         return figures | {"cpu_ms_per_scan": cpu_s / PANELS / SCANS * 1e3}
 
+    async def _beside_scans_phase(self) -> dict[str, object]:
+        """Push while one client requests uncached panels without a pause."""
+        pushing = asyncio.ensure_future(self._push_live())
+        with (
+            connections_to(self._readers, 1) as [connection],
+            resources(self._nodes) as figures,
+        ):
+            while not pushing.done():
+                for query in self._panels().values():
+                    await connection.send(query.uncached())
+        return figures | pushing.result()
+
     async def count_calls(self, calls: Callable[[], int]) -> None:
         """Report the Python calls of single operations, less those of an idle store."""
         agents, counts = self._agents, collections.defaultdict(list)
@@ -314,8 +338,7 @@ class Run:
         self._report("calls", **{name: min(of) - idle for name, of in counts.items()})
 
     async def _burst(self, clients: int, *, may_refuse: bool) -> dict[str, object]:
-        most = min(BURST_PUSHES_MAX, BURST_LINES_MAX // self._args.lines)
-        pushes = self._prepared_pushes(most)
+        pushes = self._prepared_pushes(self._prebuilt_max)
         with push_costs(self._nodes) as figures:
             end_s = time.monotonic() + BURST_S
             in_time = itertools.takewhile(lambda _: time.monotonic() < end_s, pushes)
@@ -452,6 +475,7 @@ def main() -> int:
     args = arguments()
     files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))  # one per agent
+    gc.disable()  # a pause of this client would count as the store's latency
     if args.calls:
         with counting_calls() as calls, started(args, args.readers) as (nodes, etcd):
             uvloop.run(Run(args, nodes, etcd).count_calls(calls))

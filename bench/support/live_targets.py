@@ -23,6 +23,7 @@ class Target(NamedTuple):
 
 OF_LOKIS, AS_FAST = "of Loki's", "times as fast as Loki"
 OF_MOST, OF_AGENTS = "of most_pushes", "of agents"
+PAUSED_PHASES = "agents", "panels", "beside_scans", "merge"
 TARGETS = (
     Target("idle", "etcd_mb_per_member_day", "", 5, 0),
     Target("agents", "cores", OF_LOKIS, 1.25, 0.75),
@@ -32,9 +33,10 @@ TARGETS = (
     Target("dashboards", "panel_ms", OF_LOKIS, 1, 0.3),
     Target("dashboards", "push_ms", OF_AGENTS, 2, 1.2),
     Target("agents", "push_ms", "", 10, 5),
+    Target("agents", "cpu_ms_per_push", OF_LOKIS, 0.8, 0.5),
     Target("agents", "push_p99_ms", OF_LOKIS, 3, 1.5),
-    *(Target(each, "pause_ms", "", 20, 5) for each in ("agents", "panels", "merge")),
-    Target("most_pushes", "pushes_per_s", OF_LOKIS, 1, 2),
+    *(Target(each, "pause_ms", "", 20, 5) for each in PAUSED_PHASES),
+    Target("most_pushes", "pushes_per_s", OF_LOKIS, 1.3, 2),
     Target("most_pushes", "event_loop_share", "", 0.5, 0.25),
     Target("most_pushes", "busiest_ingester", "", 1.5, 1.2),
     Target("overload", "pushes_per_s", OF_MOST, 1, 2),
@@ -44,7 +46,12 @@ TARGETS = (
     Target("half_load", "push_p99_ms", "", 50, 0),
     Target("half_load", "memory_mib", "", 500e6 / 2**20, 0),
 )
-MUST_IN_A_RING = {("tails", "cores"): 2, ("dashboards", "panel_ms"): 0.5}
+MUST_IN_A_RING = {
+    ("agents", "cpu_ms_per_push"): 1,
+    ("tails", "cores"): 2,
+    ("dashboards", "panel_ms"): 0.5,
+    ("most_pushes", "pushes_per_s"): 1.1,
+}
 
 
 def targets_of(records: Sequence[dict]) -> Iterator[dict]:
