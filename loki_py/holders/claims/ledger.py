@@ -16,6 +16,9 @@ A tenant that pushes between flushes then causes two writes in this time: the re
 its claim, and the next claim.
 """
 
+REVIEWS_MAX = 128
+"""How many claims are reviewed at once; each review looks at all block files."""
+
 
 class ClaimLedger:
     """What etcd is known to claim, and which claims are worth a review.
@@ -29,6 +32,7 @@ class ClaimLedger:
         self._review_ns: dict[str, int] = {}  # when a review is due, by tenant
         self._resting_ns: dict[str, int] = {}  # until when a claim is not narrowed
         self._review_all_ns = 0
+        self._unreviewed: set[str] = set()  # what is left of a review of all claims
 
     def load(self, stored: dict[str, int], *, review_ns: int) -> None:
         """Start again from the stored claims; all are reviewed at `review_ns`."""
@@ -51,21 +55,23 @@ class ClaimLedger:
     def narrow(
         self, held_from: Callable[[str], int | None], *, now_ns: int, monotonic_ns: int
     ) -> dict[str, int | None]:
-        """Narrow the claims that are due, and return the changes to write.
+        """Narrow some of the claims that are due, and return the changes to write.
 
         Args:
             held_from: returns the oldest timestamp that a tenant's claim must cover;
                 None if it needs no claim.
         """
-        reviewed = {t for t, ns in self._review_ns.items() if ns <= monotonic_ns}
+        due = {t for t, ns in self._review_ns.items() if ns <= monotonic_ns}
         if monotonic_ns >= self._review_all_ns:  # frequent flushes defer all others
             self._review_all_ns = monotonic_ns + NARROWING_NS
-            reviewed.update(self.granted)
+            self._unreviewed = set(self.granted)
         resting = self._resting_ns = {
             t: end_ns for t, end_ns in self._resting_ns.items() if end_ns > monotonic_ns
         }
         changes: dict[str, int | None] = {}
-        for tenant in sorted(reviewed - resting.keys()):
+        self._unreviewed -= resting.keys()
+        for tenant in sorted((due - resting.keys()) | self._unreviewed)[:REVIEWS_MAX]:
+            self._unreviewed.discard(tenant)
             if self._review_ns.get(tenant, math.inf) <= monotonic_ns:
                 del self._review_ns[tenant]
             if tenant not in self.granted:

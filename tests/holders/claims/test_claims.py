@@ -13,6 +13,7 @@ from fakes.ingesters import batch_of, group_of
 from loki_py.app.ingester import _withdraw_claims
 from loki_py.base.time_units import DAY_NS, HOUR_NS, MINUTE_NS
 from loki_py.errors import LokiError, Unavailable
+from loki_py.holders.claims import ledger
 from loki_py.holders.claims import own as own_claims
 from loki_py.holders.claims.cleaner import ClaimSweeper, ClaimWithdrawal
 from loki_py.holders.claims.desc import UNVOUCHED, claim_for, decode_header
@@ -414,3 +415,18 @@ async def test_push_fails_only_for_the_tenants_without_a_claim(tmp_path):
 
     assert claims.oldest_ns == {"t": 5, "u": 9}
     assert {n: type(e) for n, e in result.rejected.items()} == {1: Unavailable}
+
+
+def test_review_of_many_claims_is_spread_over_several_calls(monkeypatch):
+    monkeypatch.setattr(ledger, "REVIEWS_MAX", 2)
+    claims = ledger.ClaimLedger()
+    claims.load(dict.fromkeys("abcd", 0), review_ns=0)
+    claims.granted["e"] = 0
+    claims.note_flush("e", review_ns=0)
+
+    changes = [
+        claims.narrow(lambda _: None, now_ns=0, monotonic_ns=n) for n in range(4)
+    ]
+
+    assert [[*each] for each in changes] == [["a", "b"], ["c", "d"], ["e"], []]
+    assert claims.granted == {}
