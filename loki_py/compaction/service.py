@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from loki_py.base.runtime.logs import logger_of
-from loki_py.base.runtime.tasks import end_task, for_each, supervise
+from loki_py.base.runtime.tasks import end_task, for_each, stepwise, supervise
 from loki_py.base.time_units import DAY_NS, MINUTE_NS, NS_PER_S
 from loki_py.compaction.audit import needs_audit
 from loki_py.compaction.catalog import folder_of
@@ -373,10 +373,10 @@ class Compactor:
             await self._for_each(
                 known, reports, lambda own, report: own.finish(kind, disk, report)
             )
-        for name in due:
+        async for name in stepwise(due):
             is_busy = self._tenants[name].is_busy or reports[name].days
             self._rounds_to_skip[name] = 0 if is_busy else IDLE_ROUNDS - 1
-        for name in known:
+        async for name in stepwise(known):
             if reports[name].is_on_course:
                 sizes = (file.size_bytes for file in self._tenants[name].catalog.live())
                 self.metrics.stored_bytes.labels(name).set(sum(sizes))

@@ -8,6 +8,7 @@ import asyncio
 import random
 import re
 import threading
+import time
 from abc import ABC, abstractmethod
 from collections.abc import (
     AsyncIterator,
@@ -39,6 +40,9 @@ RESTART_S_MAX = 30.0
 
 STEP_ITEMS_MAX = 16
 """Work for many items, such as tenants, lets the event loop run after this many."""
+
+STEP_S = 0.002
+"""Such work also leaves the event loop to others after this long, and for as long."""
 
 FAILURE_KEY = "task_failure"
 """The key of a `TaskFailure` in the context that an exception handler gets."""
@@ -258,9 +262,17 @@ async def all_of[T](calls: Sequence[Coroutine[Any, Any, T]]) -> list[T]:
 async def stepwise[T](
     items: Iterable[T], step_items: int = STEP_ITEMS_MAX
 ) -> AsyncIterator[T]:
-    """Yield the items, and let other tasks run after each `step_items` of them."""
+    """Yield the items, and let other tasks run after each `step_items` of them.
+
+    After STEP_S of work it pauses for as long. A push needs about ten iterations of the
+    event loop, and would otherwise wait for a step in each of them.
+    """
+    resumed_s = time.monotonic()
     for count, item in enumerate(items):
-        if count and not count % step_items:
+        if count and time.monotonic() - resumed_s >= STEP_S:
+            await asyncio.sleep(STEP_S)
+            resumed_s = time.monotonic()
+        elif count and not count % step_items:
             await asyncio.sleep(0)
         yield item
 

@@ -2,10 +2,17 @@
 
 import asyncio
 import contextlib
+import time
 
 import pytest
 
-from loki_py.base.runtime.tasks import STEP_ITEMS_MAX, end_task, for_each
+from loki_py.base.runtime.tasks import (
+    STEP_ITEMS_MAX,
+    STEP_S,
+    end_task,
+    for_each,
+    stepwise,
+)
 
 
 async def test_task_has_finished_when_end_task_returns():
@@ -84,3 +91,21 @@ async def test_failure_for_one_item_is_raised_and_cancels_the_others():
 
     with pytest.raises(KeyError, match="0"):
         await for_each(work, range(100))
+
+
+async def test_slow_steps_leave_the_event_loop_many_iterations():
+    """A push needs several, and must not wait for a step in each."""
+    events = []
+
+    async def push():
+        for _ in range(3):
+            await asyncio.sleep(0)
+        events.append("push")
+
+    pushing = asyncio.create_task(push())
+    async for step in stepwise(range(4), 1):
+        events.append(step)
+        time.sleep(STEP_S)  # noqa: ASYNC251  # the work of a step
+    await pushing
+
+    assert events.index("push") <= 2
