@@ -18,7 +18,6 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
-from loki_py.base.encoding.ulid import created_ns_of
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.lanes import Lanes
 from loki_py.base.runtime.logs import logger_of
@@ -281,7 +280,7 @@ class Ingester:
         generations = (*self._state.sealed, self._state.open)
         found = [each.created_ns for each in generations if each.heads]
         found += [
-            created_ns_of(local.file.header.file_id)
+            local.first_pushed_ns
             for local in self._blocks.files.values()
             if not all(part.flushed for part in local.parts.values())
         ]
@@ -514,7 +513,12 @@ class Ingester:
             log.warning("damaged file not emptied", reason=str(error))
 
     def _tick(self) -> None:
-        self._intake.seal_if_due(self._clock.now_ns())
+        config, now_ns = self._config, self._clock.now_ns()
+        self._intake.seal_if_due(now_ns)
+        # Only block files are flushed, so a head must not outlast these periods.
+        flush_ns = min(config.chunk_idle_ns, config.chunk_age_ns_max)
+        if 0 < self._state.open.created_ns < now_ns - flush_ns:
+            self._cutter.seal()
         if self._wal.has_lost_segment():
             log.error("the WAL was deleted; its entries are written to a block file")
             self._cutter.seal()

@@ -378,6 +378,8 @@ def _add_part(
         slots = table.slot[refs]
         np.maximum.at(state.slots.window_end_ns, slots[runs.stream], runs.max_ns)
         state.slots.appended_ns[slots] = local.created_ns
+        appended_ns = state.appended_ns.get(tenant, 0)
+        state.appended_ns[tenant] = max(appended_ns, local.created_ns)
     table.use_counts[refs] += 1
     extent = local.file.extent(tenant)
     local.parts[tenant] = TenantPart(
@@ -387,7 +389,6 @@ def _add_part(
         extent.max_ns,
         chunks=len(runs.stream),
     )
-    state.appended_ns[tenant] = max(state.appended_ns.get(tenant, 0), local.created_ns)
 
 
 def _refs_of(

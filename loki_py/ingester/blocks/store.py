@@ -32,6 +32,7 @@ from typing import NamedTuple
 import msgspec
 
 from loki_py.base.encoding.checksum import Buffer
+from loki_py.base.encoding.ulid import created_ns_of
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.system.durable_files import (
     TEMPORARY_SUFFIX,
@@ -92,7 +93,7 @@ class LocalFile:
     Attributes:
         generation: orders the files, and is unique in this process.
         file: the reader.
-        created_ns: wall clock at which its generation was sealed.
+        created_ns: wall clock at which it was written.
         parts: each tenant's part of the file, unless that part has been dropped.
         is_damaged: whether a flush or a query could not read part of it; set on any
             thread. Such a file is soon flushed and dropped; queries then read packs.
@@ -105,6 +106,11 @@ class LocalFile:
     _map: MappedFile
     parts: dict[str, TenantPart] = field(default_factory=dict)
     is_damaged: bool = False
+
+    @property
+    def first_pushed_ns(self) -> int:
+        """When its first entry was pushed or replayed; 0 if an old file lacks that."""
+        return created_ns_of(self.file.header.file_id)
 
     def release_pages(self) -> None:
         """Release the mapped pages; the next read just maps them again."""

@@ -197,7 +197,7 @@ class FlushScheduler:
         # Measure the age on both clocks, in case the wall clock was set back.
         monotonic_ns = self._clock.monotonic_ns()
         age_ns = max(
-            now_ns - min(local.created_ns for local in files),
+            now_ns - min(local.first_pushed_ns for local in files),
             monotonic_ns - self._waiting_ns.setdefault(tenant, monotonic_ns),
         )
         if age_ns > staggered(config.chunk_age_ns_max, self._instance_id, tenant):
