@@ -296,7 +296,7 @@ class Run:
 
     async def _beside_scans_phase(self) -> dict[str, object]:
         """Push while one client requests uncached panels without a pause."""
-        pushing = asyncio.ensure_future(self._push_live())
+        pushing, scans = asyncio.ensure_future(self._push_live()), 0
         with (
             connections_to(self._readers, 1) as [connection],
             resources(self._nodes) as figures,
@@ -304,7 +304,8 @@ class Run:
             while not pushing.done():
                 for query in self._panels().values():
                     await connection.send(query.uncached())
-        return figures | pushing.result()
+                    scans += 1
+        return figures | pushing.result() | {"scans": scans}
 
     async def count_calls(self, calls: Callable[[], int]) -> None:
         """Report the Python calls of single operations, less those of an idle store."""

@@ -51,8 +51,8 @@ def hint_for(error: Exception) -> str:
         return "--ca-cert names the authority of the server's certificate."
     if status == 0 and _CLOSED.search(str(error)):
         return (
-            "The server has closed the connection. If it has TLS, use https://; for"
-            " mutual TLS, add --cert and --key."
+            "The server has closed the connection: it has stopped, or it expects TLS."
+            " For TLS, use https://; for mutual TLS, add --cert and --key."
         )
     return HINTS.get(status, "")
 

@@ -28,7 +28,11 @@ class IngesterMetrics:
         def gauge(name: str, help_text: str, *labels: str) -> Gauge:
             return Gauge(_PREFIX + name, help_text, labels, registry=registry)
 
-        self.streams = gauge("memory_streams", "Streams in memory.", "tenant")
+        self.streams = gauge(
+            "memory_streams",
+            "Streams in memory, also idle ones that the hot tier still holds.",
+            "tenant",
+        )
         self.streams_created = counter(
             "streams_created_total", "Streams created.", "tenant"
         )

@@ -19,7 +19,7 @@ TICK_S = 0.005
 SERVING_RATIO = 0.02
 """While the loop uses this share of a core, a timer every TICK_S finds its pauses."""
 
-PAUSES_S = tuple(ms / 1e3 for ms in (2, 5, 10, 15, 20, 30, 50, 75, 100, 150, 250, 1000))
+PAUSES_MS = 2, 5, 10, 15, 20, 30, 50, 75, 100, 150, 250, 500, 1000
 
 _CLOCK_S = 0.001  # the resolution of uvloop's timers
 
@@ -60,7 +60,7 @@ class LoopLag:
         self._pause = metrics.histogram(
             "event_loop_pause_seconds",
             "The longest pause of the event loop in each half second with requests.",
-            buckets=PAUSES_S,
+            buckets=[ms / 1e3 for ms in PAUSES_MS],
         )
         self._is_serving = False
 
