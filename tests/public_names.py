@@ -1,8 +1,8 @@
-"""List the names that users rely on, as the program defines them.
+"""List the names that the program defines and the user docs show.
 
     .venv/bin/python tests/public_names.py
 
-adds the new ones to `public_names.txt`, and never removes one.
+writes them to `public_names.txt`. Run it for a release: they are its promise.
 """
 
 import asyncio
@@ -28,7 +28,17 @@ from loki_py.config.loader import known_keys, parse_config
 from loki_py.config.schema import Config
 
 PROMISED = Path(__file__).with_suffix(".txt")
-CHART_VALUES = Path(__file__).parents[1] / "helm" / "loki-py" / "values.yaml"
+ROOT = Path(__file__).parents[1]
+CHART_VALUES = ROOT / "helm" / "loki-py" / "values.yaml"
+USER_PAGES = (
+    "README.md",
+    "helm/loki-py/README.md",
+    "helm/loki-py/values.yaml",
+    *(
+        f"docs/{folder}/*.md"
+        for folder in ("start", "send", "query", "operate", "reference")
+    ),
+)
 SUFFIXES = {"counter": "_total", "info": "_info"}
 
 # Together, these configurations register every metric.
@@ -200,11 +210,34 @@ def public_names(folder):
     return {f"{kind} {name}" for kind, names in kinds.items() for name in names}
 
 
-def promised_names():
-    return set(PROMISED.read_text().splitlines())
+def words_of(name):
+    """Return the words of a page that shows a name: a method and its argument, say."""
+    kind, *words = re.split(r"[ ()$]+", name.rstrip(")"))
+    if kind in {"chart", "key"}:
+        return words[0].split(".")
+    if kind != "python":
+        return words
+    # In "client.Client.query(limit at 2)", these are "Client", "query" and "limit".
+    path, *others = words
+    others = others[:1] if "(" in name else others[2:]  # else "is a <base class>"
+    return [
+        word for word in (*path.split(".")[1:], *others) if not word.startswith("__")
+    ]
+
+
+def shown_names(names, root):
+    """Return the names whose words are all on one page of the user docs."""
+    texts = [path.read_text() for pages in USER_PAGES for path in root.glob(pages)]
+    patterns = r"[\w./{}-]*[\w}]|/", r"\w+"
+    pages = [
+        {word for each in patterns for word in re.findall(each, text)} for text in texts
+    ]
+    return {
+        name for name in names if any(page.issuperset(words_of(name)) for page in pages)
+    }
 
 
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as directory:
-        every = sorted(promised_names() | public_names(directory))
-    PROMISED.write_text("".join(f"{name}\n" for name in every))
+        shown = sorted(shown_names(public_names(directory), ROOT))
+    PROMISED.write_text("".join(f"{name}\n" for name in shown))

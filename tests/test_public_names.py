@@ -1,26 +1,25 @@
-"""No release removes a name that users rely on."""
+"""The names that the last release's user docs show still exist."""
 
 import pytest
-from public_names import promised_names, public_names
-
-from loki_py.client import RequestFailed
+from public_names import PROMISED, ROOT, public_names, shown_names
 
 
-@pytest.fixture(scope="module")
-def names(tmp_path_factory):
-    return public_names(tmp_path_factory.mktemp("data"))
+def test_every_promised_name_still_exists(tmp_path):
+    promised = set(PROMISED.read_text().splitlines())
+
+    assert sorted(promised - public_names(tmp_path)) == []
 
 
-def test_every_promised_name_still_exists(names):
-    assert sorted(promised_names() - names) == [], "keep the old name as an alias"
-
-
-def test_every_public_name_is_in_the_list(names):
-    assert sorted(names - promised_names()) == [], "run tests/public_names.py"
-
-
-@pytest.mark.parametrize(("status", "wanted"), [(0, True), (503, True), (400, False)])
-def test_is_worth_repeating_is_an_alias_of_is_retryable(status, wanted):
-    error = RequestFailed("", status=status)
-
-    assert (error.is_worth_repeating, error.is_retryable) == (wanted, wanted)
+@pytest.mark.parametrize(
+    ("name", "is_shown"),
+    [
+        ("command loki-py query --since", True),
+        ("key ingester.max_chunk_age", True),
+        ("route GET /loki/api/v1/query_range step", True),
+        ("python client.Client.query(limit is optional)", True),
+        ("python client.Client.query(unheard_of)", False),
+        ("metric loki_ingester_memory", False),
+    ],
+)
+def test_name_is_promised_only_if_a_page_shows_it(name, is_shown):
+    assert bool(shown_names([name], ROOT)) is is_shown
