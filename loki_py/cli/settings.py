@@ -1,7 +1,7 @@
 """Read the configuration from a file, the environment and the command line."""
 
 import os
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from loki_py.app.checks.retention_log import log_retention
@@ -25,7 +25,6 @@ LINES_LISTED_MAX = 10
 ESCAPES_KEY = "config.expand-env"
 """Its note is always logged, because escapes may have changed a password."""
 
-_ESCAPES = "$$, two backslashes, and a backslash with a slash"
 _log = logger_of("settings")
 
 
@@ -55,29 +54,30 @@ def read_config(
         raise ConfigInvalid(f"{file}: {error.strerror}{remedy_for(error)}") from None
     given = [(key, str(v)) for key, v in shortcuts.items() if v not in {"", None}]
     given += [each.partition("=")[::2] for each in switches]
+    escapes = _describe_escapes(text) if expand_env else ""
+    notes = [(ESCAPES_KEY, escapes)] if escapes else []
 
-    def parse(*, has_escapes: bool) -> tuple[Config, Notes]:
-        notes: list[tuple[str, str]] = []
+    def note(key: str, instead: str) -> None:
+        notes.append((key, instead))
 
-        def note(key: str, instead: str) -> None:
-            notes.append((key, instead))
-
+    try:
         config = parse_config(
             text,
             switches=given,
             assignments=assignments,
             environment=os.environ if expand_env else None,
-            has_escapes=has_escapes,
             like_loki=like_loki,
             note=note,
         )
         if expand_env and config.limits.retention_stream:
             _check_selectors(config)
             config = config.as_reread()
-        config = with_data_folders(with_reachable_ports(config), note)
-        return config, [*notes, *_surprises(config, file)]
-
-    return _in_either_reading(parse, text if expand_env else "")
+    except ConfigInvalid as error:
+        if not escapes:
+            raise
+        raise ConfigInvalid(f"{error}; with --config.expand-env, {escapes}") from None
+    config = with_data_folders(with_reachable_ports(config), note)
+    return config, [*notes, *_surprises(config, file)]
 
 
 def _surprises(config: Config, file: Path | None) -> Iterator[tuple[str, str]]:
@@ -86,30 +86,17 @@ def _surprises(config: Config, file: Path | None) -> Iterator[tuple[str, str]]:
         yield "config.file", "there is none, so only flags and defaults apply"
 
 
-def _in_either_reading(
-    parse: Callable[..., tuple[Config, Notes]], text: str
-) -> tuple[Config, Notes]:
-    """Read escapes as Loki does, unless the file is valid only without them.
-
-    Raises: ConfigInvalid.
-    """
+def _describe_escapes(text: str) -> str:
+    """Say which lines of a file have escapes; empty if none has."""
     numbered = enumerate(text.splitlines(), start=1)
     lines = [str(number) for number, line in numbered if ESCAPE.search(line)]
     if not lines:
-        return parse(has_escapes=True)
-    try:
-        config, notes = parse(has_escapes=True)
-        remark = "are one character each, as in Loki; release 0.3.0 kept both"
-    except ConfigInvalid as error:
-        try:
-            config, notes = parse(has_escapes=False)
-        except ConfigInvalid:
-            raise ConfigInvalid(
-                f"{error}; with --config.expand-env, {_ESCAPES} are one character each"
-            ) from None
-        remark = "are kept, unlike in Loki, because only then is the file valid"
-    remark = f"{_ESCAPES} (line {', '.join(lines[:LINES_LISTED_MAX])}) {remark}"
-    return config, [*notes, (ESCAPES_KEY, remark)]
+        return ""
+    listed = ", ".join(lines[:LINES_LISTED_MAX])
+    return (
+        f"$$, two backslashes, and a backslash with a slash (line {listed}) "
+        "are one character each, as in Loki"
+    )
 
 
 def _check_selectors(config: Config) -> None:

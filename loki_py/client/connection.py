@@ -64,8 +64,6 @@ class RequestFailed(LokiError):
         """Whether the same request may succeed later."""
         return self.status == 0 or self.status in RETRIED
 
-    is_worth_repeating = is_retryable  # its name in earlier releases
-
 
 @dataclass(frozen=True, slots=True)
 class Backoff:

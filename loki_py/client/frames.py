@@ -8,7 +8,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
-from loki_py.client.answers import Rows, SampleAnswer, Series
+from loki_py.client.answers import Rows, Series
 from loki_py.client.entries import Entry
 
 if TYPE_CHECKING:
@@ -116,24 +116,10 @@ class Entries(_Frame):
 
 
 class Samples(_Frame):
-    """The samples of a metric query, series by series.
+    """The samples of a metric query, series by series."""
 
-    Construct it as `Samples(series, warnings)` or as `Samples(answer)`.
-    """
-
-    def __init__(
-        self,
-        series: list[Series] | SampleAnswer | None = None,
-        warnings: list[str] | None = None,
-        *,
-        answer: SampleAnswer | None = None,
-    ) -> None:
-        given = series if answer is None else answer
-        if given is None:
-            raise TypeError("Samples needs series or a query result")
-        if isinstance(given, SampleAnswer):
-            given, warnings = given
-        self._series, self._warnings = given, warnings or []
+    def __init__(self, series: list[Series], warnings: list[str] | None = None) -> None:
+        self._series, self._warnings = series, warnings or []
 
     def __len__(self) -> int:
         return sum(len(series.samples) for series in self._series)

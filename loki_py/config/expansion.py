@@ -14,7 +14,7 @@ _ARGUMENT = r"(?:\$\{[^{}]*\}|[^}])*+"
 _OPERATOR = r":[-=?+]|:|[-=]|##?|%%?|/[/#%]?|,,?|\^\^?"
 REFERENCE = re.compile(rf"\$\{{(#?\w+)(?:({_OPERATOR})({_ARGUMENT}))?\}}")
 ESCAPE = re.compile(r"\$\$(?!\{)|\\[\\/]")
-"""The pairs that stand for their second character; releases up to 0.3.0 kept both."""
+"""The pairs that stand for their second character."""
 
 _PARTS = re.compile(rf"{REFERENCE.pattern}|\$\$\{{|{ESCAPE.pattern}")
 _RANGE = re.compile(r"(\d{1,9}):(\d{1,9})")
@@ -23,10 +23,9 @@ _SLASH = re.compile(r"(?<!\\)/")
 
 @dataclass(frozen=True, slots=True)
 class Variables:
-    """The variables of the environment, and whether `ESCAPE` applies."""
+    """The variables of the environment."""
 
     values: Mapping[str, str]
-    has_escapes: bool = True
 
     def expand(self, text: str, mark: Callable[[str], str] = str) -> str:
         """Return the text with `mark(value)` in place of each reference."""
@@ -34,7 +33,7 @@ class Variables:
         def replacement(found: re.Match[str]) -> str:
             if found[1]:
                 return mark(self._value_of(found[1], found[2] or "", found[3] or ""))
-            return found[0][1:] if self.has_escapes or found[0] == "$${" else found[0]
+            return found[0][1:]
 
         return _PARTS.sub(replacement, text)
 

@@ -42,7 +42,6 @@ def parse_config(
     switches: Sequence[tuple[str, str]] = (),
     assignments: Sequence[str] = (),
     environment: Mapping[str, str] | None = None,
-    has_escapes: bool = True,
     like_loki: bool = False,
     note: Note = _silent,
 ) -> Config:
@@ -54,14 +53,13 @@ def parse_config(
         switches: (key, value) pairs from command-line flags; they override `text`.
         assignments: `key.path=value` with YAML values; they override `text` and flags.
         environment: values for `${NAME}` in the text; None leaves the text as it is.
-        has_escapes: see `Variables`.
         like_loki: whether the command line is Loki's.
         note: called for each Loki key that behaves differently here, with a message
             that says how.
 
     Raises: ConfigInvalid.
     """
-    variables = None if environment is None else Variables(environment, has_escapes)
+    variables = None if environment is None else Variables(environment)
     try:
         raw = _parse_file(text, variables)
         given = [(key, parse_scalar(value)) for key, value in switches]

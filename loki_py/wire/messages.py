@@ -43,8 +43,6 @@ PLANS = "3"
 It must change whenever the meaning of a plan or of a partial result changes.
 Peers with the same version can evaluate queries for each other."""
 
-_UNSTATED_PLANS = "2"
-
 
 class GroupRequest(msgspec.Struct):
     """A `GroupBatch`. Payload: the batch, then the label strings of all parts."""
@@ -262,7 +260,7 @@ class PacksRequest(msgspec.Struct):
     packs: list[str]
     question: LeafDesc
     restrictions: Restrictions = ()
-    evaluates: str = _UNSTATED_PLANS
+    evaluates: str = ""
 
 
 class ColumnDesc(msgspec.Struct):
@@ -313,7 +311,7 @@ class MapResponse(msgspec.Struct):
 
     partials: list[RowsHeader | SamplesHeader]
     stats: dict[str, int] = {}
-    evaluates: str = _UNSTATED_PLANS
+    evaluates: str = ""
 
 
 class ReleaseRequest(msgspec.Struct, omit_defaults=True):
@@ -524,12 +522,6 @@ def decode_message[Header: msgspec.Struct](
     return header, view[header_bytes:]
 
 
-class PatternsResponse(msgspec.Struct):
-    """For queriers of release 0.4.0. Payload: an Arrow stream without rows."""
-
-    writer: str
-
-
 class StatusRequest(msgspec.Struct):
     """Ask for the status, with the refusals of one tenant, of all, or of none."""
 
@@ -618,7 +610,6 @@ REQUESTS: Mapping[str, type[Any]] = {
     "MapPacks": PacksRequest,
     "Release": ReleaseRequest,
     "Series": SeriesRequest,
-    "Patterns": SeriesRequest,
     "Labels": LabelsRequest,
     "Follow": FollowRequest,
     "Poll": PollRequest,

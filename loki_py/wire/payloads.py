@@ -22,7 +22,6 @@ import numpy.typing as npt
 import pyarrow as pa
 
 from loki_py.base.encoding.decbuf import Decbuf
-from loki_py.base.encoding.writer_options import ipc_options
 from loki_py.errors import CorruptData, RequestRejected
 from loki_py.model.arrow_batch import ArrowBatch, BatchShape
 from loki_py.model.batch import METADATA_COLUMNS_MAX, EntryBatch, numbers_of
@@ -211,14 +210,3 @@ def _decode_columns(
 def _check_streams(what: str, stream: Any, streams: Sequence[LabelSet]) -> None:
     if len(stream) and np.maximum.reduce(stream) >= len(streams):
         raise CorruptData(f"{what} refers to stream {stream.max()} of {len(streams)}")
-
-
-def encode_no_patterns() -> pa.Buffer:
-    """Return an empty table with the columns that release 0.4.0 expects."""
-    text = pa.dictionary(pa.int32(), pa.string())
-    types = dict.fromkeys(("stream", "level", "pattern"), text)
-    types |= {"time": pa.timestamp("ns", tz="UTC"), "lines": pa.float64()}
-    schema = pa.schema(pa.field(*each, nullable=False) for each in types.items())
-    sink = pa.BufferOutputStream()
-    pa.ipc.new_stream(sink, schema, options=ipc_options()).close()
-    return sink.getvalue()

@@ -97,21 +97,12 @@ def retained(selector):
     return f"limits_config:\n{rules}"
 
 
-@pytest.mark.parametrize(
-    ("written", "remark"),
-    [
-        (r"""'{a=~"x\\\\.y"}'""", "as in Loki"),
-        (r"""'{a=~"x\\.y"}'""", "unlike in Loki"),
-        (r'''"{a=~\"x\\\\.y\"}"''', "unlike in Loki"),
-    ],
-)
-def test_escapes_are_kept_only_if_the_file_is_invalid_otherwise(read, written, remark):
-    config, notes = read(retained(written), expand_env=True)
+def test_escapes_are_one_character_each(read):
+    config, notes = read(retained(r"""'{a=~"x\\\\.y"}'"""), expand_env=True)
 
     assert config.limits.retention_stream[0].selector == r'{a=~"x\\.y"}'
     assert config.limits.is_reread
     assert "(line 4)" in notes["config.expand-env"]
-    assert remark in notes["config.expand-env"]
 
 
 @pytest.mark.slow
@@ -129,9 +120,9 @@ def test_escapes_are_reported_at_any_log_level(tmp_path, command):
     assert "w0rd" not in done.stderr
 
 
-def test_error_under_both_readings_mentions_the_escapes(read):
-    with pytest.raises(ConfigInvalid, match=r"selector.*one character each"):
-        read(retained(r"'{a=\\'"), expand_env=True)
+def test_error_in_a_file_with_escapes_names_their_lines(read):
+    with pytest.raises(ConfigInvalid, match=r"selector.*\(line 4\) are one character"):
+        read(retained(r"""'{a=~"x\\.y"}'"""), expand_env=True)
 
 
 def test_empty_path_prefix_is_the_default_unless_the_root_has_data(read, monkeypatch):

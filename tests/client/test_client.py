@@ -355,17 +355,6 @@ def test_address_without_a_scheme_is_refused():
         Client("store:3100")
 
 
-def test_samples_are_built_from_a_response_or_its_fields():
-    from loki_py.client import Samples
-    from loki_py.client.answers import SampleAnswer, Series
-
-    answer = SampleAnswer([Series({"a": "b"}, [(1.5, "2")])], ["partial"])
-
-    for samples in (Samples(answer), Samples(answer=answer), Samples(*answer)):
-        assert list(samples) == [({"a": "b"}, [(1_500_000_000, 2.0)])]
-        assert samples.warnings == ["partial"]
-
-
 @pytest.mark.parametrize(
     ("choice", "sent"), [(None, None), (True, "true"), (False, "false")]
 )

@@ -79,7 +79,7 @@ runtime_config:
   period: 10s
 {{- end -}}
 
-{{/* Only what is set, so that pods of an earlier release accept the file. Takes `security`. */}}
+{{/* Only what is set. Takes `security`. */}}
 {{- define "loki-py.configSecurity" -}}
 {{- $security := dict -}}
 {{- range $key := list "tokens" "issuers" -}}

@@ -130,7 +130,6 @@ volumeMounts:
 {{- end }}
 {{- end }}
 {{- if include "loki-py.readsOwnScale" . }}
-{{- /* Not in the ConfigMap: pods of an earlier release would reject the key. */}}
 - --set=ingester.stateful_set.name={{ include "loki-py.statefulSetName" . }}
 {{- end }}
 {{- with .values.workers }}

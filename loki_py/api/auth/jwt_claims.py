@@ -26,14 +26,13 @@ class Identity(msgspec.Struct, frozen=True, array_like=True):
     Attributes:
         role_ids: see `Role.role_id`.
         tenants, scopes: those that the claims give directly.
-        subject: empty in the cookies of release 0.3.0.
     """
 
     name: str
     role_ids: tuple[bytes, ...]
     tenants: frozenset[str]
     scopes: frozenset[str]
-    subject: str = ""
+    subject: str
 
 
 @dataclass(frozen=True, slots=True)

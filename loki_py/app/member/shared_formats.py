@@ -42,5 +42,5 @@ READS: Mapping[str, int] = {
     TENANCY: tenancy.VERSION,
 }
 
-READS_MIN: Mapping[str, int] = {CALLS: grpc_names.CALLS_VERSION_MIN}
+READS_MIN: Mapping[str, int] = {CALLS: grpc_names.CALLS_VERSION}
 """What a member must read, so that this release can share a cluster with it."""

@@ -172,10 +172,6 @@ class PackWriter:
         )
         properties = {
             **self._write_sections(),
-            # Releases up to 0.4.0 need this to open a pack.
-            pack_format.KEY_FIELDS: json.dumps(
-                {"layouts": [], "row_groups": [None] * len(groups)}
-            ),
             pack_format.KEY_METADATA_USED: json.dumps(self._metadata_used),
             pack_format.KEY_MERGED: json.dumps(self._is_merged),
             pack_format.KEY_CHUNKS: text_of_table(chunks),

@@ -18,7 +18,6 @@ from loki_py.base.runtime.tasks import Tasks
 from loki_py.base.runtime.tracebacks import drop_tracebacks
 from loki_py.base.time_units import NS_PER_S
 from loki_py.cluster.protocols import (
-    CALLS,
     InstanceLost,
     OnDecided,
     PushResult,
@@ -85,8 +84,7 @@ class GrpcIngester:
     """A client for an ingester or querier in another process; used on one event loop.
 
     Args:
-        instance: the peer's ring entry. Every call carries the instance's identity, and
-            uses the newest protocol version that the instance supports.
+        instance: the peer's ring entry. Every call carries the instance's identity.
         labels: shared by the clients of a pool.
     """
 
@@ -116,14 +114,12 @@ class GrpcIngester:
         )
         self._stamp = caller.stamp
         self._methods = {}
-        version = max(instance.reads.get(CALLS, 0), names.CALLS_VERSION_MIN)
-        version = min(version, names.CALLS_VERSION)
         for name in wire.REQUESTS:
             new = channel.unary_stream if name in wire.STREAMED else channel.unary_unary
-            self._methods[name] = new(names.method_of(name, version))
+            self._methods[name] = new(names.method_of(name))
         self._shared_bytes_max = shared_bytes_max(self._message_bytes_max)
         open_stream = partial(
-            channel.stream_stream(names.method_of(names.CALL_STREAM, version)),
+            channel.stream_stream(names.method_of(names.CALL_STREAM)),
             metadata=[*self._callee, self._placed],
         )
         # Two streams, so that pushes do not wait for a long response to a read.

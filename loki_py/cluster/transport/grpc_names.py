@@ -1,11 +1,10 @@
 """Names and channel options that both ends of a call use."""
 
 CALLS_VERSION = 6
-"""The newest version of this protocol, which a ring entry advertises. It is a part of
-the gRPC service's name, so a process cannot serve a call of a version that it lacks."""
+"""The version of this protocol, which a ring entry advertises."""
 
-CALLS_VERSION_MIN = 6
-"""The version of the previous release. To us, members of earlier ones are absent."""
+SERVICE = f"loki_py.v{CALLS_VERSION}.Ingester"
+"""A process cannot serve the calls of another version, because their name differs."""
 
 CALL_STREAM = "Calls"
 """The method that carries the calls of other methods; see `call_streams`."""
@@ -55,12 +54,8 @@ random."""
 type Options = list[tuple[str, int | str]]
 
 
-def service_of(version: int) -> str:
-    return f"loki_py.v{version}.Ingester"
-
-
-def method_of(name: str, version: int = CALLS_VERSION) -> str:
-    return f"/{service_of(version)}/{name}"
+def method_of(name: str) -> str:
+    return f"/{SERVICE}/{name}"
 
 
 def host_port(host: str, port: int) -> str:

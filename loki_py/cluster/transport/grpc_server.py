@@ -109,10 +109,7 @@ class GrpcServer:
     def _handlers(self, table: Mapping[str, Any]) -> tuple[Any, ...]:
         health = {"Check": grpc.unary_unary_rpc_method_handler(self.health)}
         return (
-            *(
-                grpc.method_handlers_generic_handler(names.service_of(version), table)
-                for version in range(names.CALLS_VERSION_MIN, names.CALLS_VERSION + 1)
-            ),
+            grpc.method_handlers_generic_handler(names.SERVICE, table),
             grpc.method_handlers_generic_handler(names.HEALTH_SERVICE, health),
             *self._other_handlers,
         )

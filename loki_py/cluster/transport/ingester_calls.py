@@ -19,11 +19,7 @@ from loki_py.wire import messages as wire
 from loki_py.wire.group_messages import decode_group
 from loki_py.wire.label_cache import LabelCache
 from loki_py.wire.messages import encode_message
-from loki_py.wire.payloads import (
-    decode_labels,
-    encode_labels,
-    encode_no_patterns,
-)
+from loki_py.wire.payloads import decode_labels, encode_labels
 
 PUSHES_BYTES_MAX = 512 << 20
 """Maximum total size of the pushes in progress; further pushes are refused."""
@@ -48,7 +44,6 @@ class IngesterCalls(ReadCalls):
             "Map": self.map,
             "Release": self.release,
             "Series": self.series,
-            "Patterns": self.patterns,
             "Labels": self.labels,
             "Flush": self.flush,
             "Evict": self.evict,
@@ -89,10 +84,6 @@ class IngesterCalls(ReadCalls):
         )
         header = wire.SeriesResponse(len(found), list(missing))
         return encode_message(header, [encode_labels(found)])
-
-    async def patterns(self, _request: wire.SeriesRequest, _: memoryview) -> bytes:
-        """Tell a querier of release 0.4.0 that no counts wait here."""
-        return encode_message(wire.PatternsResponse(""), [encode_no_patterns()])
 
     async def labels(self, request: wire.LabelsRequest, _: memoryview) -> bytes:
         found, missing = await self._ingester.labels(

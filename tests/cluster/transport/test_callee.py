@@ -100,10 +100,10 @@ async def test_caller_with_a_current_ring_may_read():
 
 
 @pytest.mark.parametrize("call", CALLS.values(), ids=CALLS)
-@pytest.mark.parametrize("version", [3, names.CALLS_VERSION_MIN - 1])
+@pytest.mark.parametrize("version", [3, names.CALLS_VERSION - 1])
 async def test_member_of_an_unsupported_release_is_absent(monkeypatch, version, call):
     """It would lack calls, or ignore the restrictions of a query."""
-    versions = {"CALLS_VERSION_MIN": 1, "CALLS_VERSION": version}
+    versions = {"SERVICE": f"loki_py.v{version}.Ingester"}
     monkeypatch.setattr(grpc_server, "names", SimpleNamespace(**vars(names) | versions))
 
     async with served(FakeIngester(), reads={"calls": version}) as (client, _):
