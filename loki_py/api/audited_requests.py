@@ -11,7 +11,7 @@ from loki_py.api.auth.rights import NOBODY
 from loki_py.api.auth.tenants import tenant_of_namespace
 from loki_py.api.context import REFUSED
 from loki_py.api.http.requests import LOGQL_PARAMETERS, LokiRequest
-from loki_py.config.units import print_time
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.errors import RequestRejected
 from loki_py.model.tenants import TENANT_BYTES_MAX
 

@@ -21,7 +21,6 @@ from loki_py.api.audited_requests import audit_request
 from loki_py.api.auth.gates import Gate, access_of, policy_use_of
 from loki_py.api.context import ApiContext, TokenWatch
 from loki_py.api.dependencies import PARTIAL_READERS, one_tenant, several_tenants
-from loki_py.api.http.arguments import bound
 from loki_py.api.http.bodies import BodyReservation
 from loki_py.api.http.errors import CLIENT_GONE_STATUS, Failure, failure_of
 from loki_py.api.http.partial import ADVICE, needs_advice
@@ -84,7 +83,6 @@ class LokiRoute(APIRoute):
         is_safe: whether its GET has no side effects. If so, other sites may link to
             it, and HEAD is handled like GET.
         accepts_websockets: whether it accepts websocket upgrades.
-        is_frequent: whether `http.arguments` calls the function, instead of FastAPI.
         may_be_partial: whether it takes the parameter `allow_partial_response`.
     """
 
@@ -92,7 +90,6 @@ class LokiRoute(APIRoute):
     accepts_text: ClassVar[bool] = False
     is_safe: ClassVar[bool] = True
     accepts_websockets: ClassVar[bool] = False
-    is_frequent: ClassVar[bool] = False
 
     def __init__(self, path: str, endpoint: Callable[..., Any], **options: Any) -> None:
         options["responses"] = REFUSALS | options["responses"]
@@ -150,9 +147,7 @@ class LokiRoute(APIRoute):
 
     def get_route_handler(self) -> Callable[[Request], Coroutine[Any, Any, Response]]:
         """Wrap FastAPI's handler in access checks, error responses and compression."""
-        inner = (
-            bound(self.endpoint) if self.is_frequent else super().get_route_handler()
-        )
+        inner = super().get_route_handler()
 
         async def handler(given: Request) -> Response:
             request: LokiRequest = given.scope[_REQUEST]
@@ -259,12 +254,6 @@ class LokiRoute(APIRoute):
             duration_ms=duration_ns // NS_PER_MS,
             client_left=status == CLIENT_GONE_STATUS,
         )
-
-
-class FrequentRoute(LokiRoute):
-    """A route that dashboards call all the time."""
-
-    is_frequent = True
 
 
 class TextRoute(LokiRoute):

@@ -50,7 +50,7 @@ class Credentials:
         self._verifier = JwtVerifier(issuers, clock) if issuers else None
         self.login = None
         if settings.login.is_on:
-            require_extra("login", "authlib", "httpx2", needed_by="security.login")
+            require_extra("login", "authlib", needed_by="security.login")
             issuer = next(i for i in issuers if i.config is settings.login_issuer)
             self.login = Login(settings.login, issuer, clock)
         self._update_digests()

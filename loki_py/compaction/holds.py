@@ -17,13 +17,13 @@ from dataclasses import dataclass
 
 import msgspec
 
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.base.encoding.ulid import ULID_PATTERN, created_ns_of
 from loki_py.base.runtime.clock import Clock, new_ulid
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.time_units import DAY_NS, HOUR_NS, MINUTE_NS
 from loki_py.compaction.installations import CONFIRM_COMMAND, Installations
-from loki_py.config.units import print_time
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.confirmed import read_listed
 from loki_py.storage.inventory import keys_of, tenants_in

@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.base.encoding.ulid import ULID_PATTERN, created_ns_of
 from loki_py.base.runtime.clock import new_ulid
@@ -32,7 +33,6 @@ from loki_py.compaction.shortenings import (
     shortenings_of,
     subject_of,
 )
-from loki_py.config.units import print_time
 from loki_py.errors import ObjectNotFound, Unavailable
 from loki_py.model.tombstones import Retention
 from loki_py.storage.abc import ObjectStore

@@ -6,13 +6,13 @@ Blocking; nothing is changed.
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.compaction.catalog import pack_keys_of
 from loki_py.compaction.cleaning import reason_of
 from loki_py.compaction.merging import preview_merge
 from loki_py.compaction.reports import Report
 from loki_py.compaction.size_limits import Cutoff, days_over
 from loki_py.compaction.tenant import CompactorContext, Round, TenantCompactor
-from loki_py.config.units import print_time
 from loki_py.errors import ObjectNotFound
 from loki_py.storage.removal import Reason
 

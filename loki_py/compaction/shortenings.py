@@ -4,8 +4,8 @@ from collections.abc import Sequence
 
 import msgspec
 
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.compaction.retention_rules import InstallationRules, RetentionRules
-from loki_py.config.units import print_time
 
 SHORTENINGS_MAX = 20
 """How many are recorded; the log has all."""

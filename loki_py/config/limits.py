@@ -23,6 +23,7 @@ from pydantic import (
     ValidationError,
 )
 
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.base.time_units import DAY_NS, HOUR_NS, MINUTE_NS
 from loki_py.config.key_paths import without_nulls
 from loki_py.config.loki_files import instead_of, is_loki_key
@@ -43,13 +44,7 @@ from loki_py.config.sections import (
     StringList,
     ZeroMeans,
 )
-from loki_py.config.units import (
-    MIB,
-    parse_duration_ns,
-    parse_time_ns,
-    print_duration,
-    print_time,
-)
+from loki_py.config.units import MIB, parse_duration_ns, parse_time_ns, print_duration
 from loki_py.config.validation_errors import error_messages
 
 ONLY_0 = "only 0 has an effect here"

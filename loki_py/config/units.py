@@ -9,9 +9,9 @@ import re
 from contextlib import suppress
 from datetime import UTC, date, datetime
 
+from loki_py.base.encoding.rfc3339 import parse_rfc3339, unix_ns_of
 from loki_py.base.time_units import (
     DAY_NS,
-    DAY_S,
     HOUR_NS,
     MINUTE_NS,
     NS_PER_MS,
@@ -105,7 +105,7 @@ def parse_time_ns(value: object) -> int:
         return 0
     if isinstance(value, str):
         with suppress(ValueError):
-            value = datetime.fromisoformat(value)
+            return parse_rfc3339(value)
     if isinstance(value, date) and not isinstance(value, datetime):
         value = datetime(value.year, value.month, value.day, tzinfo=UTC)
     if not isinstance(value, datetime):
@@ -113,27 +113,3 @@ def parse_time_ns(value: object) -> int:
     if value.tzinfo is None:
         value = value.replace(tzinfo=UTC)
     return unix_ns_of(value)
-
-
-def unix_ns_of(when: datetime) -> int:
-    """Return unix nanoseconds of a time with a zone."""
-    since = when - datetime(1970, 1, 1, tzinfo=UTC)
-    whole_s = since.days * DAY_S + since.seconds
-    return whole_s * NS_PER_S + since.microseconds * 1_000
-
-
-_YEAR_1_S = -62_135_596_800
-_YEAR_10000_S = 253_402_300_800
-
-
-def print_time(time_ns: int, *, fraction: bool = False) -> str:
-    """Return RFC 3339 in UTC, `2026-11-13T21:45:53Z`.
-
-    Args:
-        fraction: show fractional seconds, without trailing zeros, as Go does.
-    """
-    seconds, rest_ns = divmod(time_ns, NS_PER_S)
-    assert _YEAR_1_S <= seconds < _YEAR_10000_S
-    when = datetime.fromtimestamp(seconds, tz=UTC)
-    shown = f".{rest_ns:09d}".rstrip("0") if fraction and rest_ns else ""
-    return when.strftime(f"%Y-%m-%dT%H:%M:%S{shown}Z")

@@ -13,9 +13,9 @@ import polars as pl
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.base.encoding.words import Bytes
 from loki_py.config.limits import Limits
-from loki_py.config.units import print_time
 from loki_py.distributor import refusals
 from loki_py.distributor.enrich.discovery import with_levels
 from loki_py.distributor.enrich.generic_fields import GenericFields

@@ -10,10 +10,10 @@ from operator import attrgetter
 
 import numpy as np
 
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.base.time_units import NS_PER_S
 from loki_py.cluster.protocols import Discard
 from loki_py.config.limits import Limits
-from loki_py.config.units import print_time
 from loki_py.distributor import refusals
 from loki_py.distributor.refusals import Refusals
 from loki_py.distributor.streams import EVERY_POLICY, ResolvedStream

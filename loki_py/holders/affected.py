@@ -6,7 +6,7 @@ from functools import cache
 
 import msgspec
 
-from loki_py.config.units import print_time
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.holders.claims.desc import Claims
 from loki_py.holders.desc import Tenure
 from loki_py.holders.read_quorum import ReadOutcome, ReadTracker

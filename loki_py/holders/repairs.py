@@ -15,7 +15,7 @@ from dataclasses import replace
 
 from msgspec import structs
 
-from loki_py.config.units import print_time
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.holders.desc import (
     Holder,
     Holding,

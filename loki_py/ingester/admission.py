@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.base.time_units import NS_PER_S
 from loki_py.cluster.protocols import (
     PER_STREAM_RATE_LIMIT,
@@ -24,7 +25,7 @@ from loki_py.cluster.protocols import (
     PushResult,
 )
 from loki_py.config.limits import Limits, Overrides
-from loki_py.config.units import print_bytes, print_time
+from loki_py.config.units import print_bytes
 from loki_py.errors import LimitExceeded, LokiError, ValidationFailed
 from loki_py.ingester.head.generation import IngesterState
 from loki_py.ingester.head.stream_slots import NEVER_NS, NO_SLOT, Slots

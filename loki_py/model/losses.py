@@ -5,11 +5,11 @@ until the entries are back or an operator accepts the loss by its id.
 """
 
 from collections.abc import Iterable, Mapping
-from datetime import UTC, datetime
 from typing import NamedTuple
 
 import msgspec
 
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.base.time_units import NS_PER_S
 from loki_py.model.object_keys import parts_of_key, prefix_of
 from loki_py.model.partial_responses import WARNING_PREFIX
@@ -61,9 +61,11 @@ class Loss(msgspec.Struct, frozen=True):
             )
         whose = f" of the tenant {self.tenant}" if self.tenant else ""
         start_ns, end_ns = self.span
-        since = "" if start_ns == ANY_TIME.start_ns else f" from {_time_of(start_ns)}"
+        since = "" if start_ns == ANY_TIME.start_ns else f" from {print_time(start_ns)}"
         rounded_up_ns = end_ns + NS_PER_S - 1
-        until = "" if end_ns == ANY_TIME.end_ns else f" up to {_time_of(rounded_up_ns)}"
+        until = (
+            "" if end_ns == ANY_TIME.end_ns else f" up to {print_time(rounded_up_ns)}"
+        )
         return f"entries{whose}{since}{until} may be missing: {self.cause}"
 
     @property
@@ -135,7 +137,3 @@ def _loss_of(loss_id: str, keys: list[str], packs: Mapping[str, Span]) -> Loss:
         first.tenant,
         Span(min(starts_ns), max(ends_ns)),
     )
-
-
-def _time_of(time_ns: int) -> str:
-    return f"{datetime.fromtimestamp(time_ns // NS_PER_S, UTC):%Y-%m-%dT%H:%M:%SZ}"

@@ -6,10 +6,10 @@ Used on one event loop. With workers, only the main process has a history.
 from heapq import nlargest
 from itertools import chain
 
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.time_units import HOUR_NS, NS_PER_MS, NS_PER_S
-from loki_py.config.units import print_time
 from loki_py.model.query_records import QueryGroup, QueryRecord, QueryScope, costliest
 from loki_py.model.tallies import INTERVAL_NS, Tallies
 from loki_py.querier.sources.federation import SEPARATOR

@@ -8,15 +8,15 @@ import asyncio
 import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from datetime import UTC, datetime
 from urllib.parse import quote_plus
 
 import msgspec
 
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import backoff_s, end_task, supervise
-from loki_py.base.time_units import NS_PER_MS, NS_PER_S
+from loki_py.base.time_units import NS_PER_MS
 from loki_py.client.connection import RequestFailed
 from loki_py.config.limits import Limits
 from loki_py.config.ruler_schema import AlertmanagerConfig, RulerConfig, with_overrides
@@ -90,8 +90,8 @@ def encode_notices(notices: Iterable[Notification]) -> bytes:
 
 
 def _time_of(time_ns: int) -> str:
-    when = datetime.fromtimestamp(time_ns // NS_PER_S, UTC)
-    return f"{when:%Y-%m-%dT%H:%M:%S}.{time_ns // NS_PER_MS % 1000:03d}Z"
+    """Print a time with three decimals, as Prometheus does."""
+    return print_time(time_ns).replace("Z", f".{time_ns // NS_PER_MS % 1000:03d}Z")
 
 
 class NotificationQueue:

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from loki_py.config.units import print_time
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.logql import ast
 from loki_py.logql.exec.range_plan import all_ranges_of
 from loki_py.logql.lexer import SYMBOLS

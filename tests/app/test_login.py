@@ -10,6 +10,7 @@ import pytest
 from fakes.identity_provider import DISCOVERY, IdentityProvider, bearer, running_store
 
 from loki_py.api.auth import cookies, discovery, userinfo
+from loki_py.api.auth.provider_requests import DOCUMENT_BYTES_MAX
 from loki_py.app.environment import SYSTEM
 from loki_py.base.runtime.clock import SystemClock
 from loki_py.base.time_units import HOUR_NS
@@ -167,7 +168,7 @@ async def test_userinfo_is_not_asked_if_the_id_token_has_all_claims(store, provi
         ((302, b""), "status 302"),
         ((200, b"eyJ.signed.claims"), "not a JSON object"),
         ((200, b'{"sub": "\xff"}'), "not a JSON object"),
-        ((200, b" " * (discovery.DOCUMENT_BYTES_MAX + 1)), "more than 1048576 bytes"),
+        ((200, b" " * (DOCUMENT_BYTES_MAX + 1)), "more than 1048576 bytes"),
         ((200, {"sub": "another"}), "sub is not that of the ID token"),
     ],
     ids=lambda each: each if isinstance(each, str) else "",

@@ -4,7 +4,8 @@ from datetime import UTC, timedelta, timezone
 
 import pytest
 
-from loki_py.cli.times import parse_timestamp, print_timestamp
+from loki_py.base.encoding.rfc3339 import print_time
+from loki_py.cli.times import parse_timestamp
 
 T = 1_767_225_600
 
@@ -40,8 +41,8 @@ def test_invalid_timestamps_are_refused(text):
 def test_timestamp_is_printed_in_the_given_zone():
     zone = timezone(timedelta(hours=5, minutes=30))
 
-    assert print_timestamp(T * 10**9, UTC) == "2026-01-01T00:00:00Z"
-    assert print_timestamp(T * 10**9, zone) == "2026-01-01T05:30:00+05:30"
-    assert print_timestamp(T * 10**9 + 1_500, UTC, digits=True) == (
+    assert print_time(T * 10**9, UTC) == "2026-01-01T00:00:00Z"
+    assert print_time(T * 10**9, zone) == "2026-01-01T05:30:00+05:30"
+    assert print_time(T * 10**9 + 1_500, UTC, fraction=True) == (
         "2026-01-01T00:00:00.0000015Z"
     )

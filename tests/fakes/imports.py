@@ -6,8 +6,8 @@ from datetime import UTC, datetime
 import pyarrow as pa
 from fakes.entry_batches import rows_of
 
+from loki_py.base.encoding.rfc3339 import print_time, unix_ns_of
 from loki_py.config.limits import Limits
-from loki_py.config.units import print_time, unix_ns_of
 from loki_py.distributor.enrich.levels import LevelDetector
 from loki_py.importing.files import batches_of
 from loki_py.importing.notes import Notes

@@ -14,9 +14,9 @@ from loki_py.api.http.requests import LokiRequest
 from loki_py.api.http.responses import EncodedResponse, data_response
 from loki_py.api.recorded_queries import owner_of
 from loki_py.api.route import ActionRoute, LokiRoute
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.base.time_units import NS_PER_MS
 from loki_py.cluster.status.service import StatusService
-from loki_py.config.units import print_time
 from loki_py.errors import RequestRejected, ValidationFailed
 from loki_py.model.query_records import QueryGroup, QueryRecord, QueryScope, costliest
 

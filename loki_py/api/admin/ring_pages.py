@@ -13,10 +13,11 @@ from typing import Any, Protocol
 import msgspec
 
 from loki_py.api.http.pages import page_of
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.base.time_units import NS_PER_MS
 from loki_py.cluster.status.overview import Overview
 from loki_py.cluster.status.ring_status import ClusterStatus
-from loki_py.config.units import print_duration, print_time
+from loki_py.config.units import print_duration
 from loki_py.errors import ValidationFailed
 from loki_py.ring.desc import InstanceState, RingDesc
 from loki_py.ring.tokens import shares_of

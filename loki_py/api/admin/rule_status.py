@@ -7,8 +7,8 @@ from typing import Any
 
 import numpy as np
 
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.base.time_units import NS_PER_S
-from loki_py.config.units import print_time
 from loki_py.errors import QueryInvalid
 from loki_py.logql.literals import print_float
 from loki_py.logql.parser import parse_syntax

@@ -13,9 +13,9 @@ from loki_py.api.http.requests import LokiRequest
 from loki_py.api.http.responses import EncodedResponse, data_response, json_response
 from loki_py.api.route import ActionRoute, LokiRoute
 from loki_py.api.topics import FLUSH
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.cluster.protocols import WithWarnings
 from loki_py.config.limits import Limits
-from loki_py.config.units import print_time
 from loki_py.distributor.remedies import LIMITS, REMEDIES, UNKNOWN
 from loki_py.errors import Unavailable
 from loki_py.model.problems import listed

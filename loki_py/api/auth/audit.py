@@ -11,10 +11,10 @@ import msgspec
 from msgspec.structs import replace
 
 from loki_py.api.auth.rights import Principal
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.base.runtime.clock import Clock, SystemClock
 from loki_py.base.runtime.logs import AUDIT, logger_of
 from loki_py.base.system.file_errors import explained
-from loki_py.config.units import print_time
 from loki_py.errors import ConfigInvalid
 
 ANONYMOUS = "anonymous"

@@ -7,17 +7,15 @@ fails, and a copy on disk carries them over a restart.
 import asyncio
 import contextlib
 import ssl
-import urllib.request
 from collections.abc import Awaitable, Callable, Sequence
 from hashlib import sha256
-from http.client import HTTPException
 from pathlib import Path
 from typing import Any
-from urllib.error import HTTPError
 
 import msgspec
 
 from loki_py.api.auth.keys import Key, keys_of
+from loki_py.api.auth.provider_requests import fetch_document
 from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.lru import Lru
@@ -36,14 +34,13 @@ RETRY_S = 5.0
 WAIT_S_MAX = 5.0
 """How long a request with an unknown key waits for a fetch."""
 
-DOCUMENT_BYTES_MAX = 1 << 20
 MISSING_KEYS_MAX = 1_000
 """The maximum number of key ids that are remembered as unknown to the provider."""
 
 _ACCEPT = "application/json, application/jwk-set+json"
 """Kubernetes serves its keys only as the second type, and otherwise responds 406."""
 
-_FAILURES = OSError, ValueError, HTTPException, msgspec.MsgspecError, ConfigInvalid
+_FAILURES = OSError, ValueError, msgspec.MsgspecError, ConfigInvalid
 
 _log = logger_of("discovery")
 
@@ -64,13 +61,6 @@ class _Fetched(msgspec.Struct, frozen=True):
 
     endpoints: Endpoints
     jwks: dict[str, Any]
-
-
-class _NoRedirects(urllib.request.HTTPRedirectHandler):
-    """A redirect could lead to plain HTTP, or send our token to another host."""
-
-    def redirect_request(self, *_args: object, **_options: object) -> None:
-        return None
 
 
 def tls_context_of(config: IssuerConfig) -> ssl.SSLContext:
@@ -174,7 +164,7 @@ class Discovery(TaskService):
         issuer, before = self._config.issuer, self._fetched
         try:
             async with asyncio.timeout(FETCH_S_MAX):
-                fetched = await in_own_thread(self._fetch, name="discovery")
+                fetched = await self._fetch()
             self._use(fetched)
         except _FAILURES as error:
             text = f"keys of {issuer}: {str(error) or 'timed out'}"
@@ -195,12 +185,11 @@ class Discovery(TaskService):
             self.keys = keys_of(fetched.jwks)
         self._fetched, self.contents = fetched, (msgspec.json.encode(fetched),)
 
-    def _fetch(self) -> _Fetched:
+    async def _fetch(self) -> _Fetched:
         issuer = self._config.issuer
-        https = urllib.request.HTTPSHandler(context=tls_context_of(self._config))
-        opener = urllib.request.build_opener(https, _NoRedirects)
+        headers, tls = await in_own_thread(self._read_credentials, name="discovery")
         url = f"{issuer.rstrip('/')}/.well-known/openid-configuration"
-        found = decoder_of(Endpoints).decode(self._get(opener, url))
+        found = decoder_of(Endpoints).decode(await fetch_document(url, headers, tls))
         if found.issuer != issuer:
             raise ValueError(f"the provider calls itself {found.issuer!r}")
         for each in (
@@ -210,24 +199,16 @@ class Discovery(TaskService):
         ):
             if each:
                 check_secure_url(each)
-        jwks = decoder_of(dict[str, Any]).decode(self._get(opener, found.jwks_uri))
-        return _Fetched(found, jwks)
+        jwks = await fetch_document(found.jwks_uri, headers, tls)
+        return _Fetched(found, decoder_of(dict[str, Any]).decode(jwks))
 
-    def _get(self, opener: urllib.request.OpenerDirector, url: str) -> bytes:
-        headers = {"Accept": _ACCEPT, "User-Agent": "loki-py"}
+    def _read_credentials(self) -> tuple[dict[str, str], ssl.SSLContext]:
+        """Return the headers and the TLS settings of a fetch. Blocking."""
+        headers = {"Accept": _ACCEPT}
         if path := self._config.bearer_token_file:
             token = "".join(read_settled([Path(path)])[0].decode().split())
             headers["Authorization"] = f"Bearer {token}"
-        request = urllib.request.Request(url, headers=headers)  # noqa: S310  # checked
-        try:
-            with opener.open(request, timeout=FETCH_S_MAX) as response:
-                body: bytes = response.read(DOCUMENT_BYTES_MAX + 1)
-        except HTTPError as error:
-            error.close()
-            raise ValueError(f"{url} responds with status {error.code}") from None
-        if len(body) > DOCUMENT_BYTES_MAX:
-            raise ValueError(f"{url} has more than {DOCUMENT_BYTES_MAX} bytes")
-        return body
+        return headers, tls_context_of(self._config)
 
     def _save(self, fetched: _Fetched) -> None:
         try:

@@ -1,6 +1,5 @@
 """Requests and responses, independent of any route.
 
-Requests: `path_prefix`, `sockets`, `requests`, `parameters`, `arguments`, `partial`,
-`bodies`.
+Requests: `path_prefix`, `sockets`, `requests`, `parameters`, `partial`, `bodies`.
 Responses: `responses`, `errors`, `pages`, `sending`.
 """

@@ -9,15 +9,14 @@ FastAPI dependency reads both.
 import math
 import re
 from contextlib import suppress
-from datetime import datetime
 from typing import Annotated, Literal, NamedTuple
 
 from fastapi import Depends, Query
 from pydantic import BeforeValidator, WithJsonSchema
 
 from loki_py.api.http.requests import LokiRequest
+from loki_py.base.encoding.rfc3339 import parse_rfc3339
 from loki_py.base.time_units import HOUR_NS, NS_PER_MS, NS_PER_S
-from loki_py.config.units import unix_ns_of
 from loki_py.errors import ValidationFailed
 from loki_py.logql.literals import TextInvalid, parse_prometheus_duration
 from loki_py.model.labels import quote
@@ -35,9 +34,8 @@ _FLOAT = re.compile(
     r"[+-]?(?:(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:e[+-]?[0-9]+)?|inf(?:inity)?|nan)",
     re.IGNORECASE,
 )
-_RFC3339 = re.compile(
-    r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:[.,](\d+))?(Z|[+-]\d\d:\d\d)", re.ASCII
-)
+_WHOLE_TIME = re.compile(r".{10}T.{8}([.,]\d+)?(Z|[+-]..:..)")
+"""Unlike `parse_rfc3339`, Loki requires the seconds and the offset."""
 
 
 def parse_time(text: str, *, default_ns: int) -> int:
@@ -58,10 +56,9 @@ def parse_time(text: str, *, default_ns: int) -> int:
     if _INTEGER.fullmatch(text):
         number = _int64_of(text, "strconv.ParseInt")
         return _clamped(number * NS_PER_S) if len(text) <= 10 else number
-    if found := _RFC3339.fullmatch(text):
+    if _WHOLE_TIME.fullmatch(text):
         with suppress(ValueError):
-            whole_ns = unix_ns_of(datetime.fromisoformat(found[1] + found[3]))
-            return _clamped(whole_ns + int((found[2] or "")[:9].ljust(9, "0")))
+            return _clamped(parse_rfc3339(text))
     raise ValidationFailed(f"strconv.ParseInt: parsing {quote(text)}: invalid syntax")
 
 

@@ -32,6 +32,7 @@ from loki_py.api.push.grpc_server import STATUS_KEY, address_of
 from loki_py.api.push.handler import note_failure
 from loki_py.api.recorded_queries import record_of
 from loki_py.base.encoding.expansion import Expansion
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.base.runtime.logs import Throttle, logger_of
 from loki_py.base.runtime.scheduler import Job
@@ -39,7 +40,6 @@ from loki_py.base.time_units import NS_PER_MS, NS_PER_S
 from loki_py.cluster.transport.grpc_names import METADATA_OPTION, host_port
 from loki_py.config.certificates import ServerCertificates
 from loki_py.config.schema import ServerConfig
-from loki_py.config.units import print_time
 from loki_py.distributor.service import Distributor
 from loki_py.errors import ClientGone, NotReady, RequestRejected, ValidationFailed
 from loki_py.model.batch import EntryBatch

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from loki_py.api.query.encode import encode_json, with_warnings
-from loki_py.config.units import print_time
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.errors import RequestRejected
 from loki_py.logql.exec.tail_leaf import TailEntries
 from loki_py.model.labels import quote

@@ -27,7 +27,7 @@ from loki_py.api.query.encode import (
 )
 from loki_py.api.query.legacy import encode_legacy_result, query_with_regexp
 from loki_py.api.query.stats import QUERY_RESPONSE, stats_of
-from loki_py.api.route import GET_POST, FrequentRoute
+from loki_py.api.route import GET_POST, LokiRoute
 from loki_py.errors import RequestRejected, ValidationFailed
 from loki_py.logql.exec.entry_ids import Page, parse_entry_id
 from loki_py.logql.parser import parse_syntax
@@ -37,7 +37,7 @@ from loki_py.model.results import Streams
 from loki_py.querier.blocking import parse_tags
 from loki_py.querier.requests import InstantRequest, QueryResponse, RangeRequest
 
-router = APIRouter(route_class=FrequentRoute)
+router = APIRouter(route_class=LokiRoute)
 
 _FLAGS_HEADER = "x-loki-response-encoding-flags"
 _TAGS_HEADER = "x-query-tags"

@@ -33,10 +33,10 @@ from loki_py.api.query.encode import CATEGORIZE_LABELS, category_objects, encode
 from loki_py.api.query.legacy import labels_text, legacy_streams
 from loki_py.api.query.queries import wants_categories
 from loki_py.api.route import GET_POST, LokiRoute
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tracebacks import drop_tracebacks
 from loki_py.base.time_units import NS_PER_S
-from loki_py.config.units import print_time
 from loki_py.errors import ClientGone, RequestRejected, ValidationFailed
 from loki_py.logql.exec.tail_leaf import TailEntries
 from loki_py.model.results import Labels

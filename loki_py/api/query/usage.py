@@ -13,10 +13,10 @@ from loki_py.api.http.parameters import OrderedTimes, Times
 from loki_py.api.http.requests import LokiRequest
 from loki_py.api.http.responses import EncodedResponse, data_response
 from loki_py.api.route import LokiRoute
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.base.time_units import NS_PER_MS, NS_PER_S
 from loki_py.cluster.status.service import StatusService
 from loki_py.config.limits import Limits
-from loki_py.config.units import print_time
 from loki_py.model.tenant_loads import TenantLoad, total_of
 from loki_py.model.tenants import check_tenant
 

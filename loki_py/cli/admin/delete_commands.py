@@ -5,13 +5,13 @@ from typing import Annotated
 
 import typer
 
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.base.time_units import NS_PER_S
 from loki_py.cli.admin.inspect_commands import print_rows
 from loki_py.cli.connection import Connection
 from loki_py.cli.options import From, TimeOptions, Timezone, To, group_of, option
 from loki_py.cli.terminal import say
 from loki_py.client.connection import RequestFailed, path_of
-from loki_py.config.units import print_time
 
 PATH = "/loki/api/v1/delete"
 

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.cli.terminal import say, shown, shown_json
-from loki_py.cli.times import print_timestamp
 from loki_py.errors import QueryInvalid
 
 if TYPE_CHECKING:
@@ -70,7 +70,7 @@ def _text(name: str, value: Any) -> str:
         return ""
     is_time = name.endswith("_ns") or name in TIME_NAMES
     if is_time and isinstance(value, int):
-        return print_timestamp(value, UTC, digits=True)
+        return print_time(value, UTC, fraction=True)
     if name == "line" or isinstance(value, dict):
         return json.dumps(value, ensure_ascii=False)  # a line break stays in its row
     return str(value)

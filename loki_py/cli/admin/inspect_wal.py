@@ -9,7 +9,7 @@ import numpy as np
 import pyarrow as pa
 
 from loki_py.base.encoding.framing import DamagedRange, ValidFrame
-from loki_py.cli.times import print_timestamp
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.errors import CorruptData, UnknownVersion
 from loki_py.ingester.wal.old_records import EntriesRecord, SeriesRecord
 from loki_py.ingester.wal.segment import (
@@ -69,8 +69,8 @@ def _described(frame: ValidFrame) -> tuple[str, int, str]:
 def _entries(tenant: str, times: Timestamps) -> str:
     detail = f"{tenant} {len(times)} entries"
     if len(times):
-        first = print_timestamp(int(times.min()), UTC, digits=True)
-        last = print_timestamp(int(times.max()), UTC, digits=True)
+        first = print_time(int(times.min()), UTC, fraction=True)
+        last = print_time(int(times.max()), UTC, fraction=True)
         detail += f" {first} to {last}"
     return detail
 

@@ -2,13 +2,12 @@
 
 import json
 import textwrap
-import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Annotated, Any
 
 import typer
 
-from loki_py.base.time_units import NS_PER_S
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.cli.connection import Connection
 from loki_py.cli.options import argument, option
 from loki_py.cli.terminal import inert_row, say, shown_json
@@ -117,7 +116,7 @@ def release_streams(
 
 def refusals_note(client: Connections, *, since_ns: int) -> str:
     """Return a note about the refusals since a time, for an empty result."""
-    since = _time_of(since_ns)
+    since = print_time(since_ns)
     try:
         found = json.loads(client.request("GET", REFUSALS))["data"]
         recent = _summary([each for each in found if each["last"] >= since], _amount_of)
@@ -180,7 +179,7 @@ def _affected_lines(affected: Json) -> Iterator[str]:
     yield "Queries of these tenants fail if their range reaches this time:"
     listed = affected["tenants"][:AFFECTED_MAX]
     for each in listed:
-        yield f"  {_time_of(int(each['from_ns']))}  {each['tenant']}"
+        yield f"  {print_time(int(each['from_ns']))}  {each['tenant']}"
     if more := affected["tenants_count"] - len(listed):
         yield f"  and {more:,} more; see --output json"
 
@@ -194,12 +193,8 @@ def _ingester_row(ingester: Json) -> dict[str, str]:
         "pushes": {True: "yes", False: "no", None: "unknown"}[ingester["gets_pushes"]],
         "unflushed from": from_ns
         if from_ns in {"-", "unknown"}
-        else _time_of(int(from_ns)),
+        else print_time(int(from_ns)),
     }
-
-
-def _time_of(time_ns: int) -> str:
-    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time_ns // NS_PER_S))
 
 
 def _member_row(member: Json) -> dict[str, str]:

@@ -3,9 +3,9 @@
 from collections import deque
 from collections.abc import Iterator, Sequence
 
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.cli.terminal import shown
 from loki_py.config.limits import Limits
-from loki_py.config.units import print_time
 from loki_py.distributor.enrich.level_words import LEVELS, UNKNOWN
 from loki_py.distributor.enrich.levels import detector_of
 from loki_py.importing.notes import Notes

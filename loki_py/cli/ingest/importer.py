@@ -13,13 +13,13 @@ from urllib.parse import urlencode
 from rich.console import Console
 from rich.progress import DownloadColumn, Progress, TransferSpeedColumn
 
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.base.time_units import DAY_NS, NS_PER_S
 from loki_py.cli.connection import Connection
 from loki_py.cli.terminal import say
 from loki_py.client.bodies import JSON_HEADERS
 from loki_py.client.connection import Connections, RequestFailed
-from loki_py.config.units import print_time
 from loki_py.errors import ValidationFailed
 from loki_py.importing.checkpoints import Checkpoints, default_folder
 from loki_py.importing.pipeline import Import, ImportItem, Totals

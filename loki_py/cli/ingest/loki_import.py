@@ -8,9 +8,9 @@ from itertools import groupby
 import typer
 
 from loki_py.base.encoding.checksum import crc32c
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.base.system.file_errors import remedy_for
 from loki_py.cli.terminal import say
-from loki_py.config.units import print_time
 from loki_py.importing.loki.bucket import ChunkReader, objects_of
 from loki_py.importing.loki.catalog import ChunkCatalog, DayChunks, ImportSelection
 from loki_py.importing.loki.days import batches_of_day

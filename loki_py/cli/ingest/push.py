@@ -17,6 +17,7 @@ from typing import Annotated, BinaryIO
 
 import typer
 
+from loki_py.base.encoding.rfc3339 import unix_ns_of
 from loki_py.base.encoding.text import in_utf8
 from loki_py.base.time_units import NS_PER_S
 from loki_py.cli.connection import Connection
@@ -33,7 +34,6 @@ from loki_py.cli.terminal import say
 from loki_py.cli.times import parse_timestamp
 from loki_py.client.bodies import JSON_HEADERS, PUSH, encode_push, key_of
 from loki_py.client.connection import Connections, RequestFailed
-from loki_py.config.units import unix_ns_of
 from loki_py.errors import ValidationFailed
 from loki_py.importing.notes import Notes
 from loki_py.importing.options import Unreadable

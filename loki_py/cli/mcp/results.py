@@ -10,8 +10,8 @@ from typing import Any
 
 import msgspec
 
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.cli.mcp.selection import Selection
-from loki_py.config.units import print_time
 from loki_py.model.partial_responses import WARNING_PREFIX
 
 RESULT_BYTES_MAX = 7_500

@@ -7,11 +7,11 @@ from typing import Annotated, Any
 
 from pydantic import Field
 
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.base.time_units import NS_PER_MS
 from loki_py.cli.mcp.results import TEXT_BYTES_MAX, Result, shortened
 from loki_py.cli.mcp.selection import ONLY_ERRORS, Selection
 from loki_py.client import Client, Entry
-from loki_py.config.units import print_time
 from loki_py.logql.printer import writable_label
 from loki_py.model.levels import DETECTED_LEVEL, ERROR_LEVELS
 

@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from datetime import tzinfo
 from typing import Any, Literal
 
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.cli.terminal import inert, inert_json, shown_json
-from loki_py.cli.times import print_timestamp
 from loki_py.client.answers import Rows
 from loki_py.model.labels import quote
 
@@ -85,7 +85,7 @@ def lines_of(rows: Sequence[Row], style: EntryStyle, common: Labels) -> Iterator
     printed = {labels: print_labels(visible) for labels, visible in shown.items()}
     width = max(style.label_width_min, *map(len, printed.values()), 0)
     for row in rows:
-        timestamp = style.blue(print_timestamp(row.timestamp_ns, style.zone))
+        timestamp = style.blue(print_time(row.timestamp_ns, style.zone))
         line = row.line.strip()
         if style.is_inert:
             line = inert(line)
@@ -158,5 +158,5 @@ def _json_line(row: Row, labels: Labels, style: EntryStyle) -> str:
     if style.has_labels:
         fields["labels"] = dict(labels)
     fields["line"] = row.line
-    fields["timestamp"] = print_timestamp(row.timestamp_ns, style.zone, digits=True)
+    fields["timestamp"] = print_time(row.timestamp_ns, style.zone, fraction=True)
     return json.dumps(fields, ensure_ascii=False, separators=(",", ":"))

@@ -4,9 +4,10 @@ from collections.abc import Iterable, Iterator, Mapping
 
 import msgspec
 
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.base.time_units import NS_PER_S
 from loki_py.cluster.proofs.reports import Misconfiguration
-from loki_py.config.units import print_duration, print_time
+from loki_py.config.units import print_duration
 from loki_py.holders import repairs
 from loki_py.holders.desc import Keys, holders_in
 from loki_py.holders.read_quorum import lost_domains_max

@@ -10,8 +10,8 @@ from typing import Any
 
 from botocore.exceptions import ClientError
 
+from loki_py.base.encoding.rfc3339 import unix_ns_of
 from loki_py.base.runtime.tasks import backoff_s
-from loki_py.config.units import unix_ns_of
 from loki_py.errors import ObjectNotFound, TruncatedData, Unavailable
 from loki_py.importing.buckets.abc import RANGE_BYTES, SourceDenied, Version
 from loki_py.importing.options import Unreadable

@@ -17,8 +17,8 @@ import numpy as np
 import numpy.typing as npt
 
 from loki_py.base.encoding.compression import decompress
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.base.time_units import DAY_NS, NS_PER_MS
-from loki_py.config.units import print_time
 from loki_py.errors import BodyTooLarge, TenantInvalid, ValidationFailed
 from loki_py.importing.loki.bucket import OBJECT_BYTES_MAX, LokiObjects, chunk_of_key
 from loki_py.importing.loki.index import ChunkRef, chunks_of_index

@@ -6,8 +6,8 @@ from dataclasses import dataclass
 import numpy as np
 import polars as pl
 
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.base.time_units import DAY_S, HOUR_S, NS_PER_S
-from loki_py.config.units import print_time
 from loki_py.importing.notes import Notes
 from loki_py.importing.options import DateOrder, FileOptions
 from loki_py.importing.times.formats import DOTTED, TimeFormat

@@ -7,8 +7,8 @@ from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from functools import lru_cache
 from zoneinfo import ZoneInfo
 
+from loki_py.base.encoding.rfc3339 import unix_ns_of
 from loki_py.base.time_units import DAY_NS, NS_PER_S
-from loki_py.config.units import unix_ns_of
 from loki_py.logql.literals import TextInvalid
 from loki_py.logql.template.bounds import checked_size
 

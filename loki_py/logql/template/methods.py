@@ -7,8 +7,8 @@ row to METHODS; its function gets the value first, then the arguments.
 from datetime import UTC, datetime, timedelta, tzinfo
 from zoneinfo import ZoneInfo
 
+from loki_py.base.encoding.rfc3339 import unix_ns_of
 from loki_py.base.time_units import HOUR_NS, NS_PER_MS, NS_PER_S
-from loki_py.config.units import unix_ns_of
 from loki_py.logql.literals import DURATION_NS_MAX
 from loki_py.logql.template.gotime import LOCAL, MONTHS, ZERO_NS, GoTime, format_time
 from loki_py.logql.template.signatures import Signature

@@ -15,9 +15,9 @@ from typing import Any, BinaryIO
 
 from prometheus_client import CollectorRegistry
 
+from loki_py.base.encoding.rfc3339 import unix_ns_of
 from loki_py.base.time_units import NS_PER_MS, NS_PER_S
 from loki_py.config.storage_schema import AzureAccount, GcsAccount
-from loki_py.config.units import unix_ns_of
 from loki_py.errors import ConfigInvalid, TruncatedData
 from loki_py.storage.checksums import CHECKSUM_NAME, check_checksum, checksum_of
 from loki_py.storage.cloud.azure_account import azure_factory

@@ -5,12 +5,11 @@ and any 200 for a deletion.
 """
 
 from collections.abc import Mapping
-from datetime import datetime
 from http import HTTPStatus
 from urllib.parse import quote, urlencode
 from xml.etree.ElementTree import Element
 
-from loki_py.config.units import unix_ns_of
+from loki_py.base.encoding.rfc3339 import parse_rfc3339
 from loki_py.storage.cloud.gcs_account import GcsAccess
 from loki_py.storage.cloud.responses import BadReply, CloudObject
 from loki_py.storage.evidence import Reply, parse_xml
@@ -55,6 +54,6 @@ def _object_of(listed: Element) -> CloudObject:
     return CloudObject(
         listed.findtext("{*}Key", ""),
         int(listed.findtext("{*}Size", "")),
-        unix_ns_of(datetime.fromisoformat(listed.findtext("{*}LastModified", ""))),
+        parse_rfc3339(listed.findtext("{*}LastModified", "")),
         listed.findtext("{*}ETag", "").strip('"'),
     )

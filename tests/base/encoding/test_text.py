@@ -36,6 +36,12 @@ def test_text_is_decoded_correctly_when_it_arrives_in_pieces(size, encoding):
     assert b"".join(in_utf8(parts)).decode() == TEXT
 
 
+def test_log_that_begins_with_a_hole_is_utf8():
+    data = bytes(4_096) + TEXT.encode()
+
+    assert b"".join(in_utf8([data])) == data
+
+
 def test_first_line_of_a_pipe_is_not_held_back():
     """Piped lines should be pushed as they arrive, even short ones."""
 
