@@ -30,6 +30,7 @@ CONDA_FORGE = {
     "helm": "kubernetes-helm",
     "kube-apiserver": "kubernetes-server",
     "kube-controller-manager": "kubernetes-server",
+    "logcli": "loki-logcli",
     "nginx": "nginx",
     "node": "nodejs=26",
     "npm": "nodejs=26",
