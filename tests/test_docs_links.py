@@ -73,16 +73,16 @@ def test_index_links_to_every_page_of_the_manual():
     assert own - linked == {"README.md"}
 
 
-def test_only_the_upgrade_page_names_released_commits():
-    upgrade = "docs/operate/upgrade.md"
-    commits = set(re.findall(r"`([0-9a-f]{7,8})`", (ROOT / upgrade).read_text()))
+def test_only_the_changelog_names_released_commits():
+    changelog = "CHANGELOG.md"
+    commits = set(re.findall(r"`([0-9a-f]{7,8})`", (ROOT / changelog).read_text()))
 
     assert len(commits) >= 4
     assert [
         name
         for name in PAGES
         if any(commit in (ROOT / name).read_text() for commit in commits)
-    ] == [upgrade]
+    ] == [changelog]
 
 
 def test_pages_that_source_files_name_exist():

@@ -207,7 +207,8 @@ singleBinary:
       enabled: false
       size: 10Gi
       storageClass: ""
-  # Must cover in-flight requests and, when a pod leaves the ring, its flush plus 40 s.
+  # Must cover in-flight requests and, when a pod leaves the ring, its flush and the
+  # wait that follows it; see docs/operate/cluster.md.
   terminationGracePeriodSeconds: 300
   # Flush everything and leave the ring on every shutdown, including restarts. Use it if
   # volumes may not come back; scaling down does not need it.

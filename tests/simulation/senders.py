@@ -10,10 +10,10 @@ from simulation.steps import NODES, TENANTS, step
 
 from loki_py.api.syslog.metrics import SyslogMetrics
 from loki_py.api.syslog.writer import SyslogWriter
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.config.limits import StaticOverrides
 from loki_py.config.schema import Config
 from loki_py.config.syslog_schema import SyslogConfig
-from loki_py.config.units import print_time
 from loki_py.wire.push.advice import LINES_PATH
 from loki_py.wire.syslog.frames import Segment, StreamState
 

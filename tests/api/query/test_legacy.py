@@ -7,7 +7,7 @@ import pyarrow as pa
 import pytest
 
 from loki_py.api.query.legacy import encode_legacy_result, query_with_regexp
-from loki_py.config.units import print_time
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.errors import RequestRejected
 from loki_py.model.results import Scalar, Streams
 

@@ -18,6 +18,7 @@ from loki_py.api.syslog import inbox, tcp, udp
 from loki_py.api.syslog.service import SyslogService
 from loki_py.app.security import security_of, security_warnings
 from loki_py.app.tenancy import tenancy_for
+from loki_py.base.encoding.rfc3339 import print_time
 from loki_py.base.runtime.clock import SystemClock
 from loki_py.base.runtime.mirror import Mirror
 from loki_py.base.runtime.scheduler import Quotas
@@ -26,7 +27,6 @@ from loki_py.client.pools import tls_context
 from loki_py.cluster.protocols import PER_STREAM_RATE_LIMIT, Discard, PushResult
 from loki_py.config.limits import StaticOverrides
 from loki_py.config.loader import parse_config
-from loki_py.config.units import print_time
 from loki_py.distributor.metrics import DistributorMetrics
 from loki_py.distributor.service import Distributor
 from loki_py.errors import ConfigInvalid, LimitExceeded, NotReady, QuorumNotReached
