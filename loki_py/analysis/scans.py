@@ -57,19 +57,20 @@ class Scans:
 
     async def extent_of(self, scan: Scan) -> Extent:
         """Return what a scan would read. Data that is missed here may stay unread."""
-        found = await self.querier.select(self.tenant, scan)
-        if found.missing:
-            raise DataUnreadable("; ".join(found.missing))
-        self.warnings.update(dict.fromkeys(found.warnings))
-        recent = [f for each in found.tenants for f in each.recent]
-        every = [*recent, *(f for each in found.tenants for f in each.packs)]
+        selected = await self.querier.select(self.tenant, scan)
+        if selected.missing:
+            raise DataUnreadable("; ".join(selected.missing))
+        self.warnings.update(dict.fromkeys(selected.warnings))
+        recent = [part for tenant in selected.tenants for part in tenant.recent]
+        packs = [pack for tenant in selected.tenants for pack in tenant.packs]
+        fragments = [*recent, *packs]
         recent_bytes = sum(f.line_bytes_max or f.rows_max * ROW_BYTES for f in recent)
-        line_bytes = found.line_bytes + recent_bytes
+        line_bytes = selected.line_bytes + recent_bytes
         return Extent(
-            sum(each.rows_expected for each in every),
+            sum(fragment.rows_expected for fragment in fragments),
             line_bytes,
-            min((each.min_ns for each in every), default=scan.start_ns),
-            max((each.max_ns + 1 for each in every), default=scan.end_ns),
+            min((fragment.min_ns for fragment in fragments), default=scan.start_ns),
+            max((fragment.max_ns + 1 for fragment in fragments), default=scan.end_ns),
             SHARE_BYTES / line_bytes if line_bytes > WHOLE_BYTES_MAX else 1.0,
         )
 

@@ -36,7 +36,9 @@ _EDITED_KINDS = frozenset({"rules", "views", "patterns"})
 
 @dataclass(slots=True)
 class Comparison:
-    """The store's files against those of the backup; all paths are places.
+    """The store's files against those of the backup.
+
+    Each file is named by its path within the backup, such as `wal/0000000007.wal`.
 
     Attributes:
         former: the files of the backup.

@@ -60,12 +60,29 @@ class StreamRuns:
         return StreamRuns(self.stream, low, high).take(low <= high)
 
 
-def run_starts(keys: np.typing.NDArray[np.integer]) -> Rows:
-    """Return the start index of each run of consecutive equal keys."""
-    is_start = np.empty(len(keys), np.bool_)
+def run_starts(*keys: np.typing.NDArray[np.integer]) -> Rows:
+    """Return the start index of each run of rows that are equal in all key columns."""
+    return run_start_mask(*keys).nonzero()[0]
+
+
+def run_start_mask(
+    key: np.typing.NDArray[np.integer], *further_keys: np.typing.NDArray[np.integer]
+) -> np.typing.NDArray[np.bool_]:
+    """Return which rows differ from the previous one in some key; the first does.
+
+    For [7, 7, 7, 9] and [1, 1, 2, 2], these are the rows 0, 2 and 3.
+    """
+    is_start = np.empty(len(key), np.bool_)
     is_start[:1] = True
-    np.not_equal(keys[1:], keys[:-1], out=is_start[1:])
-    return is_start.nonzero()[0]
+    np.not_equal(key[1:], key[:-1], out=is_start[1:])
+    for further in further_keys:
+        is_start[1:] |= further[1:] != further[:-1]
+    return is_start
+
+
+def first_indexes(counts: Rows) -> Rows:
+    """Return where each part begins in a concatenation: [0, 2, 5] for [2, 3, 1]."""
+    return counts.cumsum() - counts
 
 
 @dataclass(frozen=True, slots=True)

@@ -145,9 +145,10 @@ def _add_pairs(
 
 def _mixed(names: Keys, values: Keys) -> Keys:
     """Hash each (name, value) pair; different sets of pairs get different sums."""
-    found = (names * _SPREAD ^ values) * _SPREAD
-    found = (found ^ found >> _HALF) * _SPREAD
-    mixed: Keys = found ^ found >> _HALF
+    # A product carries each bit upwards, and the shift brings the upper half down.
+    hashes = (names * _SPREAD ^ values) * _SPREAD
+    hashes = (hashes ^ hashes >> _HALF) * _SPREAD
+    mixed: Keys = hashes ^ hashes >> _HALF
     return mixed
 
 

@@ -34,7 +34,8 @@ class _Intervals(NamedTuple):
     def covered(self, depth: int) -> _Intervals:
         """Return the time ranges covered by at least `depth` intervals of one key.
 
-        The result is sorted and disjoint.
+        The result is sorted and disjoint. For [1, 5] and [3, 8], the times 1, 3, 5, 8
+        count +1, +1, -1, -1. Their running sum is 2 from 3 to 5.
         """
         keys, times = np.tile(self.key, 2), np.concatenate((self.min_ns, self.max_ns))
         is_end = np.repeat([False, True], len(self.key))
@@ -52,32 +53,42 @@ class _Intervals(NamedTuple):
 
 def _shared(key: _Ints, origin: _Ints, min_ns: _Ints, max_ns: _Ints) -> _Intervals:
     """Return, for each key, where the intervals of two or more origins overlap."""
-    count = int(origin.max(initial=0)) + 1
-    each = _Intervals(key * count + origin, min_ns, max_ns).covered(1)
-    return each._replace(key=each.key // count).covered(2)
+    origins_count = int(origin.max(initial=0)) + 1
+    # First join the intervals of each origin, so that none overlaps itself.
+    by_origin = _Intervals(key * origins_count + origin, min_ns, max_ns).covered(1)
+    return by_origin._replace(key=by_origin.key // origins_count).covered(2)
 
 
 def overlap_in_time(fragments: Sequence[Fragment], origins: Sequence[str]) -> _Mask:
     """Return which fragments overlap in time with a fragment of another origin."""
-    return _shared_times(fragments, origins)[1]
+    shared = _shared_times(fragments, origins)
+    return shared.is_reached if shared else np.zeros(len(fragments), np.bool_)
+
+
+class _SharedTimes(NamedTuple):
+    """The times that several origins cover, and which fragments reach them."""
+
+    times: _Intervals
+    is_reached: _Mask
 
 
 def _shared_times(
     fragments: Sequence[Fragment], origins: Sequence[str]
-) -> tuple[_Intervals, _Mask]:
-    """Return the times that several origins cover, and which fragments reach them."""
-    none = _Intervals(*np.zeros((3, 0), np.int64)), np.zeros(len(fragments), np.bool_)
+) -> _SharedTimes | None:
+    """Return where fragments of different origins overlap; None if nowhere."""
     if len(set(origins)) < 2:
-        return none
-    low = np.array([each.min_ns for each in fragments], np.int64)
-    high = np.maximum([each.max_ns for each in fragments], low)
+        return None
+    low = np.array([fragment.min_ns for fragment in fragments], np.int64)
+    high = np.maximum([fragment.max_ns for fragment in fragments], low)
     origin = _numbered(origins)
+    # Usually the origins take turns: the next begins after all fragments have ended.
     order = low.argsort()
-    follows_gap = low[order[1:]] > np.maximum.accumulate(high[order[:-1]])
-    if (follows_gap | (origin[order[1:]] == origin[order[:-1]])).all():
-        return none
+    later, earlier = order[1:], order[:-1]
+    follows_gap = low[later] > np.maximum.accumulate(high[earlier])
+    if (follows_gap | (origin[later] == origin[earlier])).all():
+        return None
     times = _shared(np.zeros_like(low), origin, low, high)
-    return times, times.meet(low, high)
+    return _SharedTimes(times, times.meet(low, high)) if len(times.key) else None
 
 
 def _numbered(names: Sequence[str]) -> _Ints:
@@ -102,9 +113,10 @@ class Overlaps:
     @classmethod
     def of(cls, fragments: Sequence[Fragment]) -> Overlaps | None:
         """Return where the fragments overlap; None if nowhere."""
-        times, in_time = _shared_times(fragments, [each.family for each in fragments])
-        if not in_time.any():
+        shared = _shared_times(fragments, [fragment.family for fragment in fragments])
+        if shared is None:
             return None
+        times, in_time = shared
         sources = []
         for fragment, is_candidate in zip(fragments, in_time.tolist(), strict=True):
             runs = fragment.runs if is_candidate else _NO_RUNS
@@ -127,17 +139,18 @@ class Overlaps:
 
     def touched(self, streams: Sequence[LabelSet], runs: StreamRuns) -> _Mask:
         """Return which runs may have an entry that another origin has too."""
-        found = self._times.meet(runs.min_ns, runs.max_ns)
-        candidates = runs.take(found)
+        is_touched = self._times.meet(runs.min_ns, runs.max_ns)
+        candidates = runs.take(is_touched)
         number = self.numbers.of(streams, candidates.stream)
+        # For each run, the first interval of its stream that ends in or after it.
         at = self._positions.searchsorted(self._position_of(number, candidates.min_ns))
-        key, min_ns, max_ns = (each.take(at, mode="clip") for each in self._intervals)
-        found[found] = (
-            (key == number)
-            & (min_ns <= candidates.max_ns)
-            & (max_ns >= candidates.min_ns)
+        interval = _Intervals(*(c.take(at, mode="clip") for c in self._intervals))
+        is_touched[is_touched] = (
+            (interval.key == number)
+            & (interval.min_ns <= candidates.max_ns)
+            & (interval.max_ns >= candidates.min_ns)
         )
-        return found
+        return is_touched
 
     def touch(self, fragment: Fragment) -> bool:
         """Return whether the fragment may have an entry that another origin has too."""

@@ -17,6 +17,7 @@ import numpy as np
 import numpy.typing as npt
 
 from loki_py.model.batch import EntryBatch, StreamIndex
+from loki_py.model.runs import run_starts
 from loki_py.scan.digests import keys_in_stream
 
 SHIFT_MIN = 33
@@ -161,8 +162,7 @@ def summed(digests: RangeDigests) -> RangeDigests:
 
 def _neighbours_added(digests: RangeDigests) -> RangeDigests:
     stream, slices = digests.stream, digests.slice
-    changes = (stream[1:] != stream[:-1]) | (slices[1:] != slices[:-1])
-    starts = np.flatnonzero(np.concatenate(([True], changes)))
+    starts = run_starts(stream, slices)
     return RangeDigests(
         digests.shift,
         stream[starts],

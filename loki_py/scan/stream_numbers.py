@@ -1,6 +1,7 @@
 """Stream numbers: equal label sets from different sources get the same number."""
 
 from collections.abc import Iterable, Sequence
+from itertools import starmap
 
 import numpy as np
 import numpy.typing as npt
@@ -25,25 +26,29 @@ class StreamNumbers:
     """
 
     def __init__(self, wanted: Iterable[tuple[Sequence[LabelSet], Positions]]) -> None:
-        lists: dict[int, tuple[Sequence[LabelSet], npt.NDArray[np.bool_]]] = {}
+        # Both are keyed by the id of a list, because a list cannot be hashed.
+        lists: dict[int, Sequence[LabelSet]] = {}
+        is_used: dict[int, npt.NDArray[np.bool_]] = {}
         for streams, positions in wanted:
             if id(streams) not in lists:
-                lists[id(streams)] = streams, np.zeros(len(streams), np.bool_)
-            lists[id(streams)][1][positions] = True
-        self._used = [(streams, mask.nonzero()[0]) for streams, mask in lists.values()]
-        ends = np.cumsum([0, *(len(positions) for _, positions in self._used)])
-        self._numbers, self.count = np.arange(ends[-1]), int(ends[-1])
-        if np.count_nonzero(np.diff(ends)) > 1:
-            texts = pa.chunked_array([texts_at(*each) for each in self._used])
+                lists[id(streams)] = streams
+                is_used[id(streams)] = np.zeros(len(streams), np.bool_)
+            is_used[id(streams)][positions] = True
+        self._used = [(lists[key], is_used[key].nonzero()[0]) for key in lists]
+        counts = [len(positions) for _, positions in self._used]
+        self.count = sum(counts)
+        self._numbers = np.arange(self.count)
+        if np.count_nonzero(counts) > 1:  # within one list, label sets are distinct
+            texts = pa.chunked_array([*starmap(texts_at, self._used)])
             distinct = texts.dictionary_encode().combine_chunks()
             self._numbers = distinct.indices.to_numpy().astype(np.int64)
             self.count = len(distinct.dictionary)
-        self._tables = {
-            key: np.full(len(m), UNNUMBERED) for key, (_, m) in lists.items()
-        }
-        for (streams, positions), start in zip(self._used, ends, strict=False):
-            own = self._numbers[start : start + len(positions)]
-            self._tables[id(streams)][positions] = own
+        self._tables: dict[int, _Ints] = {}
+        start = 0
+        for streams, positions in self._used:
+            table = self._tables[id(streams)] = np.full(len(streams), UNNUMBERED)
+            table[positions] = self._numbers[start : start + len(positions)]
+            start += len(positions)
 
     def of(self, streams: Sequence[LabelSet], stream: Positions) -> _Ints:
         """Return the number of `streams[i]` for each i in `stream`.

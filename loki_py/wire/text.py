@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 
 import msgspec
 import numpy as np
+import numpy.typing as npt
 import pyarrow as pa
 
 from loki_py.base.encoding.expansion import Reserve, unreserved
@@ -41,24 +42,33 @@ def valid_json_of(body: bytes) -> bytes:
     body = valid_utf8_of(body)
     if not re.search(rb"\\u[dD]", body):
         return body
-    # Once escaped backslashes are blanked, each remaining one begins an escape.
-    padded = body.replace(b"\\\\", b"  ") + bytes(_ESCAPE_BYTES)
-    escapes = np.frombuffer(padded, np.uint8)
-    at = np.flatnonzero(escapes == ord("\\"))
-    at = at[(escapes[at + 1] == ord("u")) & (escapes[at + 2] | 0x20 == ord("d"))]
-    at = at[_IS_HEX[escapes[at + 4]] & _IS_HEX[escapes[at + 5]]]
-    half = _HALVES[escapes[at + 3]]
-    at, half = at[half > 0], half[half > 0]
-    is_pair = (half[:-1] == _FIRST_HALF) & (half[1:] == _SECOND_HALF)
-    is_pair &= np.diff(at) == _ESCAPE_BYTES
-    is_alone = ~(np.append(is_pair, False) | np.append(False, is_pair))
-    at = at[is_alone[: len(at)]]
-    if not len(at):
+    starts = _unpaired_surrogates(body)
+    if not len(starts):
         return body
     valid = np.frombuffer(body, np.uint8).copy()
     for offset, byte in enumerate(_REPLACEMENT):
-        valid[at + offset] = byte
+        valid[starts + offset] = byte
     return valid.tobytes()
+
+
+def _unpaired_surrogates(body: bytes) -> npt.NDArray[np.intp]:
+    r"""Return where escapes such as `\ud83d` begin that lack their other half."""
+    # Once escaped backslashes are blanked, each remaining one begins an escape.
+    padded = body.replace(b"\\\\", b"  ") + bytes(_ESCAPE_BYTES)
+    text = np.frombuffer(padded, np.uint8)
+    starts = np.flatnonzero(text == ord("\\"))
+    is_d = text[starts + 2] | 0x20 == ord("d")  # in either case
+    starts = starts[(text[starts + 1] == ord("u")) & is_d]
+    starts = starts[_IS_HEX[text[starts + 4]] & _IS_HEX[text[starts + 5]]]
+    half = _HALVES[text[starts + 3]]
+    starts, half = starts[half > 0], half[half > 0]
+    begins_pair = (half[:-1] == _FIRST_HALF) & (half[1:] == _SECOND_HALF)
+    begins_pair &= np.diff(starts) == _ESCAPE_BYTES
+    is_paired = np.zeros(len(starts), np.bool_)
+    is_paired[:-1] = begins_pair
+    is_paired[1:] |= begins_pair
+    unpaired: npt.NDArray[np.intp] = starts[~is_paired]
+    return unpaired
 
 
 def with_escaped_controls(body: bytes, reserve: Reserve = unreserved) -> bytes:

@@ -110,11 +110,12 @@ class Evidence:
         if mask is not None:
             feature, row = feature[mask[row]], row[mask[row]]
         count, weight = len(self._features), self._weight[row]
+        # The flat index of [feature, side, interval]; `_slice` includes the side.
         cell = feature * 2 * INTERVALS + self._slice[row]
         slices = _sums(cell, weight, count, 2, INTERVALS)
         errors = _sums(cell // INTERVALS, weight * self._is_fault[row], count, 2)
         lines = slices.sum(axis=2)
-        squares = [_sums(feature, weight * each[row], count) for each in self._weights]
+        squares = [_sums(feature, weight * side[row], count) for side in self._weights]
         ratios = _sums(feature, weight * self._healthy_ratio[row], count)
         return Counts(
             slices,
@@ -163,7 +164,7 @@ class Evidence:
         others_before = others[:, BASELINE].sum(axis=1)
         # Without other lines to compare with, only the clock is left.
         is_alone = (others.sum(axis=2) == 0).any(axis=1)
-        found = []
+        by_onset = []  # for a stop in the first, second, third and last quarter
         for first in range(0, INTERVALS, INTERVALS // 4):
             now = counts.slices[:, SELECTION, first:].sum(axis=1)
             by_time = self._time_ratio * (1 - first / INTERVALS)
@@ -172,8 +173,9 @@ class Evidence:
             ratio = np.where(is_alone, by_time, np.minimum(by_traffic, by_time))
             has_stopped = now <= STOPPED_MAX * ratio * before
             score = _g_of(now, before, ratio, event_lines) * has_stopped
-            found.append(Scores(score, ratio, counts))
-        return replace(found[0], score=np.max([each.score for each in found], axis=0))
+            by_onset.append(Scores(score, ratio, counts))
+        best = np.max([scores.score for scores in by_onset], axis=0)
+        return replace(by_onset[0], score=best)
 
     def _burst_before(self, counts: Counts) -> Floats:
         """Return the burst in the baseline, under the prediction that fits better."""

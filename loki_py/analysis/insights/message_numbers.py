@@ -50,5 +50,7 @@ def title_of(template: str, word: int) -> str:
 
 
 def _around(template: str, word: int) -> tuple[list[str], list[str]]:
-    parts, at = _WORD.split(template), 2 * word + 1
+    """Return the pieces of a template before and after its word of this number."""
+    parts = _WORD.split(template)  # "a b" gives ["", "a", " ", "b", ""]
+    at = 2 * word + 1
     return parts[:at], parts[at + 1 :]

@@ -15,6 +15,7 @@ import numpy as np
 import numpy.typing as npt
 
 from loki_py.model.batch import Rows
+from loki_py.model.runs import run_starts
 from loki_py.scan.fragments import cache_key_of, key_part_of
 
 type Runs = Mapping[str, npt.NDArray[Any]]
@@ -76,15 +77,23 @@ class BlockPart:
         return self.spans_of(self.runs["row_first"], self.runs["rows"], self.rows_max)
 
     def spans_of(self, first: Rows, rows: Rows, count: int) -> Spans | None:
-        """Return `spans` for a subrange of each run, with `count` rows in total."""
-        last, block = first + rows, self.runs["block"]
+        """Return `spans` for a subrange of each run, with `count` rows in total.
+
+        Adjacent ranges of one block are joined: 0 to 3 and 3 to 8 are one span.
+        """
+        end, block = first + rows, self.runs["block"]
         is_edge = np.ones(len(first) + 1, np.bool_)
-        is_edge[1:-1] = (first[1:] != last[:-1]) | (block[1:] != block[:-1])
+        is_edge[1:-1] = (first[1:] != end[:-1]) | (block[1:] != block[:-1])
         edges = is_edge.nonzero()[0]
-        if (len(edges) - 2) * SPAN_ROWS_MIN > count:
+        first_run, last_run = edges[:-1], edges[1:] - 1
+        if (len(first_run) - 1) * SPAN_ROWS_MIN > count:
             return None
-        columns = block[edges[:-1]], first[edges[:-1]], last[edges[1:] - 1]
-        spans = zip(*(column.tolist() for column in columns), strict=True)
+        spans = zip(
+            block[first_run].tolist(),
+            first[first_run].tolist(),
+            end[last_run].tolist(),
+            strict=True,
+        )
         return [(number, slice(a, b)) for number, a, b in spans if a < b]
 
     def by_block(self) -> Sequence[BlockPart]:
@@ -179,16 +188,21 @@ def some_of(runs: Runs, rows: Rows | slice) -> Runs:
 
 def _grouped(runs: Runs, size: PartSize) -> Iterator[list[int]]:
     """Yield, for each part, the index of each block's first run, then the end index."""
-    block = runs["block"]
-    ends = [*((block[1:] != block[:-1]).nonzero()[0] + 1).tolist(), len(block)]
-    sums = np.add.reduceat(runs[size.column], [0, *ends[:-1]]).tolist()
-    counts = np.add.reduceat(runs["rows"], [0, *ends[:-1]]).tolist()
-    edges, total, rows = [0], 0, 0
-    for end, more, count in zip(ends, sums, counts, strict=True):
-        is_full = total + more > size.sum_max or rows + count > size.rows_max
+    starts = run_starts(runs["block"])
+    ends = [*starts[1:].tolist(), len(runs["block"])]
+    block_sizes = np.add.reduceat(runs[size.column], starts).tolist()
+    block_rows = np.add.reduceat(runs["rows"], starts).tolist()
+    edges = [0]
+    part_size = part_rows = 0
+    for end, block_size, rows in zip(ends, block_sizes, block_rows, strict=True):
+        is_full = (
+            part_size + block_size > size.sum_max or part_rows + rows > size.rows_max
+        )
         if len(edges) > 1 and is_full:
             yield edges
-            edges, total, rows = edges[-1:], 0, 0
+            edges = edges[-1:]
+            part_size = part_rows = 0
         edges.append(end)
-        total, rows = total + more, rows + count
+        part_size += block_size
+        part_rows += rows
     yield edges

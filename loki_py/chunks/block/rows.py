@@ -166,10 +166,18 @@ class BlockRows:
         return self._gathered() if spans is None else spans
 
     def _gathered(self) -> _Portions:
-        ends = np.append(0, self._rows.cumsum())
-        rows = np.arange(self._count) + (self._first - ends[:-1]).repeat(self._rows)
-        by_block = self._part.blocks.items()
-        return [(b, rows[ends[own.start] : ends[own.stop]]) for b, own in by_block]
+        """List the rows of each block.
+
+        Runs of 2 rows from row 10 and of 3 rows from row 20 give [10, 11, 20, 21, 22]:
+        the numbers 0 to 4, shifted by 10 in the first run and by 18 in the second.
+        """
+        edges = np.append(0, self._rows.cumsum())
+        shifts = self._first - edges[:-1]
+        rows = np.arange(self._count) + shifts.repeat(self._rows)
+        return [
+            (block, rows[edges[runs.start] : edges[runs.stop]])
+            for block, runs in self._part.blocks.items()
+        ]
 
     def _line_bytes(self, lines: dict[int, Lines], portions: _Portions) -> int:
         if self._count == self._part.rows_max:

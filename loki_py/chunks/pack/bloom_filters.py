@@ -40,7 +40,7 @@ from loki_py.chunks.pack.selection import PackSelection
 from loki_py.errors import CorruptData
 from loki_py.model.batch import EntryBatch, bytes_of, offsets_of
 from loki_py.model.labels import LabelSet
-from loki_py.model.runs import run_starts
+from loki_py.model.runs import first_indexes, run_starts
 from loki_py.model.stream_list import StreamList
 from loki_py.scan.prefilter import LabelNeedle, Prefilter
 
@@ -336,17 +336,24 @@ def bloom_read(
 def _groups_with(
     wanted: _AllOf, filters: FilterLayout, partitions: dict[int, Bytes]
 ) -> Mask:
-    """Return a mask of the row groups whose filters may contain all the keys."""
+    """Return a mask of the row groups whose filters may contain all the keys.
+
+    A key's partition has the bytes of all row groups, one after the other. Two probes
+    test one bit each in those of every row group. So `bit` and `byte` have the axes
+    probe, key and row group.
+    """
     keys = wanted.keys + wanted.of_ids
     sizes = filters.partition_bytes
     data = np.concatenate([partitions[key >> _PARTITION_SHIFT] for key in keys])
-    first = np.arange(0, len(data), len(data) // len(keys))[:, None]
-    place = (_PROBES * np.array(keys, np.uint32))[..., None] * (8 * sizes) >> 32
-    probed = data.take(first + sizes.cumsum() - sizes + (place >> 3), mode="clip")
-    has_key = (probed >> (place & 7) & 1).all(axis=0) & (sizes > 0)
+    partition_start = np.arange(0, len(data), len(data) // len(keys))[:, None]
+    hashes = _PROBES * np.array(keys, np.uint32)
+    bit = hashes[..., None] * (8 * sizes) >> 32  # scales a hash to the number of bits
+    byte = data.take(partition_start + first_indexes(sizes) + (bit >> 3), mode="clip")
+    has_key = (byte >> (bit & 7) & 1).all(axis=0) & (sizes > 0)
     if wanted.of_ids:
         assert filters.id_keys is not None
+        # A row group may store fewer keys of each id; the others count as present.
         number = np.arange(len(wanted.of_ids))[:, None] % KEYS_PER_VALUE
         has_key[len(wanted.keys) :] |= number >= filters.id_keys
-    found: Mask = has_key.all(axis=0)
-    return found
+    has_all: Mask = has_key.all(axis=0)
+    return has_all

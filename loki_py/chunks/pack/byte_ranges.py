@@ -90,11 +90,14 @@ class SparseFile:
 
     def joined(self, other: SparseFile) -> SparseFile:
         """Return the ranges of both, except those that lie within another."""
-        every = [*self.parts, *other.parts]
+        parts = [*self.parts, *other.parts]
+        parts.sort(key=lambda part: (part[0], -len(part[1])))  # of a start, the longest
         kept: list[tuple[int, pa.Buffer]] = []
-        for offset, data in sorted(every, key=lambda each: (each[0], -len(each[1]))):
-            if not kept or offset + len(data) > kept[-1][0] + len(kept[-1][1]):
+        kept_end = -1
+        for offset, data in parts:
+            if offset + len(data) > kept_end:
                 kept.append((offset, data))
+                kept_end = offset + len(data)
         return SparseFile(kept)
 
     def slice(self, offset: int, length: int, /) -> pa.Buffer:

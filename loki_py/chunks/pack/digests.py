@@ -17,6 +17,7 @@ import numpy.typing as npt
 import pyarrow as pa
 
 from loki_py.model.batch import EntryBatch
+from loki_py.model.runs import run_starts
 from loki_py.scan.digests import KIND, keys_in_stream
 
 SLICE_SHIFT = 40
@@ -32,9 +33,7 @@ def pack_digests_of(batch: EntryBatch) -> PackDigests:
     The batch must have its lines and all its metadata.
     """
     stream, slices = batch.stream, batch.timestamp_ns >> SLICE_SHIFT
-    is_start = np.ones(len(batch), np.bool_)
-    is_start[1:] = (stream[1:] != stream[:-1]) | (slices[1:] != slices[:-1])
-    starts = is_start.nonzero()[0]
+    starts = run_starts(stream, slices)
     used, at = np.unique(stream[starts], return_inverse=True)
     fingerprints = np.array(
         [batch.streams[n].fingerprint for n in used.tolist()], np.uint64

@@ -65,20 +65,29 @@ def _searched(
     pages: Pages, is_wanted: npt.NDArray[np.bool_], terms: Terms, excerpt: Excerpt
 ) -> Iterator[tuple[npt.NDArray[Any], ...]]:
     """Search a few pages at a time; yield a hit mask, line sizes and matching text."""
-    if (pages.listed[:, 0] != PLAIN).any():
+    kind, _, page_rows, page_bytes = pages.listed.T
+    if (kind != PLAIN).any():
         raise UnsupportedPages
-    counts = np.ascontiguousarray(pages.listed[:, 2:])
-    before = np.cumsum(np.vstack([[0, 0], counts]), axis=0)
-    starts = run_starts(before[:-1, 1] // SLICE_BYTES).tolist()
-    for first, end in pairwise([*starts, len(counts)]):
-        (row, start), (row_end, stop) = before[first].tolist(), before[end].tolist()
-        count, size_bytes = row_end - row, stop - start
-        _, is_hit, sizes, text, (is_valid, text_bytes) = run(
-            *("find_in_pages", DirectInput(size_bytes, pages.read_into)),
-            *(counts[first:end], end - first, excerpt.columns[0].is_nullable),
-            *(*terms, is_wanted[row:row_end], Output(np.int64, count + 1)),
-            *(Output(np.bool_, count), Output(np.uint32, count)),
-            *(Output(np.uint8, size_bytes), Output(np.uint32, 2)),
+    rows_and_bytes = np.column_stack((page_rows, page_bytes))
+    row_edges = [0, *page_rows.cumsum().tolist()]
+    byte_edges = [0, *page_bytes.cumsum().tolist()]
+    starts = run_starts(np.array(byte_edges[:-1]) // SLICE_BYTES).tolist()
+    for first, end in pairwise([*starts, len(kind)]):
+        rows_count = row_edges[end] - row_edges[first]
+        size_bytes = byte_edges[end] - byte_edges[first]
+        _offsets, is_hit, sizes, text, (is_valid, text_bytes) = run(
+            "find_in_pages",
+            DirectInput(size_bytes, pages.read_into),
+            rows_and_bytes[first:end],
+            end - first,
+            excerpt.columns[0].is_nullable,
+            *terms,
+            is_wanted[row_edges[first] : row_edges[end]],
+            Output(np.int64, rows_count + 1),
+            Output(np.bool_, rows_count),
+            Output(np.uint32, rows_count),
+            Output(np.uint8, size_bytes),
+            Output(np.uint32, 2),
         )
         if not is_valid:
             raise UnsupportedPages

@@ -25,7 +25,7 @@ from loki_py.chunks.pack.selection import PackChunks, PackSelection
 from loki_py.model.batch import EntryBatch, Rows
 from loki_py.model.labels import LabelSet
 from loki_py.model.rollups import ROLLUP_NAMES, RollupQuery, Rollups
-from loki_py.model.runs import StreamRuns, run_starts
+from loki_py.model.runs import StreamRuns, first_indexes, run_starts
 from loki_py.model.stream_list import MISSING, StreamList
 from loki_py.scan.prefilter import RowFilter
 
@@ -142,28 +142,30 @@ class _Joined(NamedTuple):
 
     @classmethod
     def of(cls, packs: Sequence[PackRollups]) -> _Joined:
-        owner = np.repeat(np.arange(len(packs)), [len(each.tables) for each in packs])
-        tables = [table for each in packs for table in each.tables]
-        near = [_near(table, each.chunks) for each in packs for table in each.tables]
-        counts = np.array([len(each.row) for each in near])
+        tables = [table for pack in packs for table in pack.tables]
+        pack_of_table = np.repeat(np.arange(len(packs)), [len(p.tables) for p in packs])
+        near = [_near(table, pack.chunks) for pack in packs for table in pack.tables]
+        counts = np.array([len(columns.row) for columns in near])
         row, rows, time, kind, *sums = (
             np.concatenate(column, dtype=np.int64) for column in zip(*near, strict=True)
         )
+        # Each table counts its rows, times and kinds from 0, so they are shifted.
         times_counts = np.array([len(table.min_ns) for table in tables])
         kinds_counts = np.array([len(table.kinds) for table in tables])
-        row += (owner << _PACK_SHIFT).repeat(counts)
-        time += (times_counts.cumsum() - times_counts).repeat(counts)
-        kind += (kinds_counts.cumsum() - kinds_counts).repeat(counts)
+        row += (pack_of_table << _PACK_SHIFT).repeat(counts)
+        time += first_indexes(times_counts).repeat(counts)
+        kind += first_indexes(kinds_counts).repeat(counts)
         kinds: Kinds = {}
-        numbers = [kinds.setdefault(k, len(kinds)) for t in tables for k in t.kinds]
-        bounds = _bounds_by_pack([each.chunks for each in packs])
-        low, high = bounds.take(owner.repeat(times_counts), axis=1)
+        common_kind = [kinds.setdefault(k, len(kinds)) for t in tables for k in t.kinds]
+        bounds = _bounds_by_pack([pack.chunks for pack in packs])
+        low, high = bounds.take(pack_of_table.repeat(times_counts), axis=1)
+        counts_by_pack = np.bincount(pack_of_table, counts).astype(np.int64)
         return cls(
-            RollupColumns(row, rows, time, np.take(numbers, kind), *sums),
+            RollupColumns(row, rows, time, np.take(common_kind, kind), *sums),
             np.concatenate([table.min_ns for table in tables]).clip(low, high),
             np.concatenate([table.max_ns for table in tables]).clip(low, high),
             kinds,
-            [0, *accumulate(np.bincount(owner, counts).astype(np.int64).tolist())],
+            [0, *accumulate(counts_by_pack.tolist())],
         )
 
 
@@ -184,46 +186,48 @@ def counted(
     """
     scan, joined = packs[0].chunks, _Joined.of(packs)
     columns, time = joined.columns, joined.columns.time
-    stream, is_selected = _streams_of(columns, [each.chunks for each in packs])
-    is_counted = is_selected & _fit(joined.min_ns, joined.max_ns, scan, query).take(
-        time
-    )
+    stream, is_selected = _streams_of(columns, [pack.chunks for pack in packs])
+    time_fits = _fit(joined.min_ns, joined.max_ns, scan, query)
+    is_counted = is_selected & time_fits.take(time)
     is_outside = (joined.max_ns < scan.start_ns) | (joined.min_ns >= scan.end_ns)
     left: list[PackSelection | None] = []
     for (chunks, _, exclude), span in zip(packs, pairwise(joined.edges), strict=True):
-        own = slice(*span)
+        of_pack = slice(*span)
         if exclude is not None:
-            times = joined.min_ns[time[own]], joined.max_ns[time[own]]
-            is_counted[own] &= ~exclude(StreamRuns(stream[own], *times))
-        if columns.entries[own].sum(where=is_counted[own]) == chunks.rows.sum():
+            times = joined.min_ns[time[of_pack]], joined.max_ns[time[of_pack]]
+            is_counted[of_pack] &= ~exclude(StreamRuns(stream[of_pack], *times))
+        if columns.entries[of_pack].sum(where=is_counted[of_pack]) == chunks.rows.sum():
             left.append(None)
             continue
-        is_done = is_counted[own] | is_outside[time[own]]
-        starts = columns.row[own][is_done] % (1 << _PACK_SHIFT)
-        left.append(_without(chunks, starts, starts + columns.rows[own][is_done]))
-    some = slice(None) if is_counted.all() else np.flatnonzero(is_counted)
+        is_done = is_counted[of_pack] | is_outside[time[of_pack]]
+        starts = columns.row[of_pack][is_done] % (1 << _PACK_SHIFT)
+        left.append(_without(chunks, starts, starts + columns.rows[of_pack][is_done]))
+    kept = slice(None) if is_counted.all() else np.flatnonzero(is_counted)
     values = {
-        name: pa.array([each[at] for each in joined.kinds], pa.large_string())
+        name: pa.array([kind[at] for kind in joined.kinds], pa.large_string())
         for at, name in enumerate(ROLLUP_NAMES)
     }
-    _, _, time, kind, *sums = (column[some] for column in columns)
-    return Rollups(stream[some], joined.min_ns.take(time), kind, values, *sums), left
+    _, _, time, kind, *sums = (column[kept] for column in columns)
+    return Rollups(stream[kept], joined.min_ns.take(time), kind, values, *sums), left
 
 
 def _streams_of(
     columns: RollupColumns, packs: Sequence[PackChunks]
 ) -> tuple[npt.NDArray[np.uint32], _Mask]:
-    """Return the stream of each rollup, and whether its rows lie within the chunks."""
+    """Return the stream of each rollup, and whether its rows lie within the chunks.
+
+    Chunks with the rows 0 to 4, 4 to 6 and 9 to 12 *reach* the rows 6, 6 and 12. A
+    rollup lies within them if it ends no later than the reach of its first chunk.
+    """
     starts = np.concatenate(
-        [each.row_first + (at << _PACK_SHIFT) for at, each in enumerate(packs)]
+        [pack.row_first + (at << _PACK_SHIFT) for at, pack in enumerate(packs)]
     )
-    ends = starts + np.concatenate([each.rows for each in packs])
-    # For each chunk, the end row of the run of adjacent chunks that contains it.
-    last = np.flatnonzero(np.append(starts[1:] != ends[:-1], True))
-    reach = np.repeat(ends[last], np.diff(last, prepend=-1))
-    counts = np.diff(columns.row.searchsorted(starts), append=len(columns.row))
-    stream = np.concatenate([each.stream for each in packs]).repeat(counts)
-    return stream, columns.row + columns.rows <= reach.repeat(counts)
+    ends = starts + np.concatenate([pack.rows for pack in packs])
+    last_before_gap = np.flatnonzero(np.append(starts[1:] != ends[:-1], True))
+    reach = np.repeat(ends[last_before_gap], np.diff(last_before_gap, prepend=-1))
+    rollups_counts = np.diff(columns.row.searchsorted(starts), append=len(columns.row))
+    stream = np.concatenate([pack.stream for pack in packs]).repeat(rollups_counts)
+    return stream, columns.row + columns.rows <= reach.repeat(rollups_counts)
 
 
 def level_blocks_for(rows: PackSelection) -> list[RollupBlock]:
@@ -263,7 +267,11 @@ def passing(
 
 
 def _without(chunks: PackChunks, starts: Rows, ends: Rows) -> PackSelection | None:
-    """Return the chunks' rows outside some row ranges, which ascend and may repeat."""
-    is_gap = np.flatnonzero(starts[1:] > ends[:-1])
-    starts = np.append(starts[:1], starts[is_gap + 1])
-    return chunks.selection.without(starts, np.append(ends[is_gap], ends[-1:])) or None
+    """Return the chunks' rows outside some row ranges, which ascend and may repeat.
+
+    The ranges are joined first: 0 to 4, 0 to 4 again and 4 to 6 become 0 to 6.
+    """
+    before_gap = np.flatnonzero(starts[1:] > ends[:-1])
+    joined_starts = np.append(starts[:1], starts[before_gap + 1])
+    joined_ends = np.append(ends[before_gap], ends[-1:])
+    return chunks.selection.without(joined_starts, joined_ends) or None

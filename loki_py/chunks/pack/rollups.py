@@ -23,6 +23,7 @@ from loki_py.chunks.pack.footer import PackFooter, RollupBlock
 from loki_py.errors import CorruptData
 from loki_py.model.batch import Rows
 from loki_py.model.rollups import ROLLUP_NAMES
+from loki_py.model.runs import first_indexes
 
 SUMS = ("entries", "line_bytes", "metadata_bytes")
 _TABLE_BYTES, _KIND_BYTES = 2_048, 64
@@ -89,10 +90,12 @@ def decoded_blocks(
 def _table_of(stored: pa.RecordBatch, block: RollupBlock) -> RollupTable:
     header = stored.schema.metadata
     kind, *sums = (stored[name].to_numpy().copy() for name in ("kind", *SUMS))
-    is_first = stored["is_first"].to_numpy(zero_copy_only=False)
-    rows = np.add.reduceat(sums[0], np.flatnonzero(is_first), dtype=np.int64)
-    row = block.row_first + np.cumsum(rows) - rows
-    span = np.cumsum(is_first) - 1
+    # A span has one rollup for each kind, and their entries add up to its rows.
+    begins_span = stored["is_first"].to_numpy(zero_copy_only=False)
+    span = np.cumsum(begins_span) - 1
+    span_rows = np.add.reduceat(sums[0], np.flatnonzero(begins_span), dtype=np.int64)
+    span_row = block.row_first + first_indexes(span_rows)
+    # Slots are stored as differences.
     slot = np.cumsum(stored["slot"].to_numpy(), dtype=np.int64)
     lowest = int(slot.min())
     slots, time = dense_ids(slot - lowest)
@@ -100,7 +103,7 @@ def _table_of(stored: pa.RecordBatch, block: RollupBlock) -> RollupTable:
     values = json.loads(header[b"kinds"])
     kinds = [*zip(*(values[name] for name in ROLLUP_NAMES), strict=True)]
     columns = RollupColumns(
-        row[span], narrowed(rows)[span], narrowed(time), kind, *sums
+        span_row[span], narrowed(span_rows)[span], narrowed(time), kind, *sums
     )
     return RollupTable(columns, *bounds, kinds)
 

@@ -78,18 +78,19 @@ def _leading(parts: Sequence[FetchedRows], columns: Columns) -> Sequence[Fetched
         decoded(alike, column_names_of([alike[0].selection], TIMES_ONLY))
         for alike in _by_layout(parts, TIMES_ONLY)
     ]
-    times = [each.rows.of_numbers(each.timestamp_ns) for each in located]
-    if len(every := joined_arrays(times)) <= columns.limit:
+    times = [layout.rows.of_numbers(layout.timestamp_ns) for layout in located]
+    if len(all_times := joined_arrays(times)) <= columns.limit:
         return parts
+    # The edge is the timestamp of the last row within the limit; its equals stay.
     at = -columns.limit if columns.newest_first else columns.limit - 1
-    edge_ns = np.partition(every, at)[at]
+    edge_ns = np.partition(all_times, at)[at]
     leading: list[tuple[PackSelection, Timestamps]] = []
-    for each, own in zip(located, times, strict=True):
+    for layout, part_times in zip(located, times, strict=True):
         rows = np.flatnonzero(
-            own >= edge_ns if columns.newest_first else own <= edge_ns
+            part_times >= edge_ns if columns.newest_first else part_times <= edge_ns
         )
-        by_part = np.split(own.take(rows), rows.searchsorted(each.edges[1:-1]))
-        leading += zip(each.selections_of(rows), by_part, strict=True)
+        by_part = np.split(part_times.take(rows), rows.searchsorted(layout.edges[1:-1]))
+        leading += zip(layout.selections_of(rows), by_part, strict=True)
     return [
         FetchedRows(selection, part.fetched, timestamp_ns)
         for part, (selection, timestamp_ns) in zip(parts, leading, strict=True)

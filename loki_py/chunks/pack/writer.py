@@ -297,7 +297,7 @@ class _ChunkList:
         oldest = batch.timestamp_ns[starts].tolist()
         newest = batch.timestamp_ns[ends - 1].tolist()
         sizes = np.add.reduceat(line_bytes, starts).tolist()
-        if self._labels[-1:] == labels[:1]:
+        if self._labels[-1:] == labels[:1]:  # the batch continues the last chunk
             assert self._through[-1] <= oldest[0]
             self._rows[-1] += rows.pop(0)
             self._bytes[-1] += sizes.pop(0)

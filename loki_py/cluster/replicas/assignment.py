@@ -185,7 +185,11 @@ def _fractions(
 
 
 def _spans_of(differing: _Ints, shift: int) -> tuple[Spans, Spans]:
-    """Return the time spans in which replicas agree, and those in which they differ."""
+    """Return the time spans in which replicas agree, and those in which they differ.
+
+    The differing slices [3, 4, 9] make the spans of the slices 3 to 4, and 9. If that
+    gives more than SPANS_MAX, only the widest gaps separate them.
+    """
     if not len(differing):
         return ALWAYS, ()
     gaps = np.diff(differing)

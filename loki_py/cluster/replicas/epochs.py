@@ -13,7 +13,7 @@ import numpy as np
 import numpy.typing as npt
 
 from loki_py.model.results import Mask
-from loki_py.model.runs import run_starts
+from loki_py.model.runs import run_start_mask, run_starts
 from loki_py.scan.range_digests import RangeDigests
 from loki_py.scan.scopes import END_NS, FIRST_NS
 
@@ -99,19 +99,22 @@ def _equal_copies(
     digests: Sequence[RangeDigests], numbers: Sequence[Ints]
 ) -> tuple[_Copies, Ints]:
     """Return the copies in slices where all digests agree, and the other slices."""
-    pairs = zip(numbers, digests, strict=True)
-    stream = np.concatenate([own[each.stream] for own, each in pairs]).astype(np.int64)
-    slices = np.concatenate([each.slice for each in digests])
-    replica = np.repeat(np.arange(len(digests)), [len(each) for each in digests])
+    stream = np.concatenate(
+        [
+            common_number[of_replica.stream]
+            for common_number, of_replica in zip(numbers, digests, strict=True)
+        ]
+    ).astype(np.int64)
+    slices = np.concatenate([of_replica.slice for of_replica in digests])
+    count = np.concatenate([of_replica.count for of_replica in digests])
+    total = np.concatenate([of_replica.total for of_replica in digests])
+    replica = np.repeat(np.arange(len(digests)), [*map(len, digests)])
+    # This order puts the copies of one stream and slice next to each other.
     order = np.lexsort((-slices, stream))
     stream, slices = stream[order], slices[order]
-    count = np.concatenate([each.count for each in digests])[order]
-    total = np.concatenate([each.total for each in digests])[order]
-    is_first = np.ones(len(stream), np.bool_)
-    is_first[1:] = (stream[1:] != stream[:-1]) | (slices[1:] != slices[:-1])
-    is_equal = is_first.copy()
-    is_equal[1:] |= (count[1:] == count[:-1]) & (total[1:] == total[:-1])
-    differing = np.unique(slices[~is_equal])
+    is_first = run_start_mask(stream, slices)
+    has_new_digest = run_start_mask(count[order], total[order])
+    differing = np.unique(slices[has_new_digest & ~is_first])
     copies = _Copies(stream, slices, replica[order], is_first)
     return copies.where(~np.isin(slices, differing)), differing
 

@@ -41,16 +41,24 @@ def without_lagging(
 
 
 def _earlier_versions(digests: RangeDigests, new: RangeDigests, numbers: Ints) -> _Sums:
-    """Return the version that each arrival's stream and slice had before it."""
+    """Return the version that each arrival's stream and slice had before it.
+
+    A digest of 10, whose latest arrivals were 1 and then 3, was 7 and before that 6.
+    These are the running sums of [10, -3, -1].
+    """
     if not len(digests):
         return digests.total
-    stream = np.append(digests.stream, new.stream[::-1])
-    slices = np.append(digests.slice, new.slice[::-1] >> (digests.shift - SHIFT_MIN))
-    # Each digest is followed by its arrivals, which are subtracted, the latest first.
+    latest_first = slice(None, None, -1)
+    new_slices = new.slice[latest_first] >> (digests.shift - SHIFT_MIN)
+    stream = np.append(digests.stream, new.stream[latest_first])
+    slices = np.append(digests.slice, new_slices)
+    # The sort is stable, so each digest is followed by its arrivals.
     order = np.lexsort((slices, stream))
-    terms = np.append(digests.total, -new.total[::-1])[order]
-    sums, is_digest = terms.cumsum(dtype=np.uint64), order < len(digests)
-    sums -= (sums - terms)[is_digest][is_digest.cumsum() - 1]
+    terms = np.append(digests.total, -new.total[latest_first])[order]
+    is_digest = order < len(digests)
+    sums = terms.cumsum(dtype=np.uint64)
+    sum_before_digest = (sums - terms)[is_digest]
+    sums -= sum_before_digest[is_digest.cumsum() - 1]  # begin anew at each digest
     return _versions(sums, numbers[stream[order]])[~is_digest]
 
 

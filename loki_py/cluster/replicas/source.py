@@ -306,15 +306,15 @@ class ReplicatedSource:
 
 
 async def _fragments_of(
-    found: Sequence[Selection], own: Selection | None
+    selections: Sequence[Selection], local: Selection | None
 ) -> tuple[list[Fragment], int]:
     """Return the fragments to read, and the number of chunks left to other replicas."""
-    holding = [each for each in found if each.fragments]
-    fragments = [fragment for each in holding for fragment in each.fragments]
+    holding = [selection for selection in selections if selection.fragments]
+    fragments = [fragment for selection in holding for fragment in selection.fragments]
     left_out = 0
-    if len(holding) > 1 and all(each.range_digests for each in holding):
-        assign = partial(assigned_fragments, holding, prefers_first=holding[0] is own)
-        is_quick = are_few(fragments) and (not own or own.are_digests_cached)
+    if len(holding) > 1 and all(selection.range_digests for selection in holding):
+        assign = partial(assigned_fragments, holding, prefers_first=holding[0] is local)
+        is_quick = are_few(fragments) and (not local or local.are_digests_cached)
         fragments, left_out = assign() if is_quick else await asyncio.to_thread(assign)
     return scoped(fragments), left_out
 

@@ -240,6 +240,51 @@ class _RecordColumns(NamedTuple):
     values: Strings
 
 
+class _KernelOutputs[T](NamedTuple):
+    """The outputs of `struct otlp`, in its order: their sizes, or their arrays."""
+
+    counts_after_body: T
+    state: T
+    resources: T
+    scopes: T
+    numbers: T
+    pair_row: T
+    other_bodies: T
+    other_values: T
+    line_text: T
+    line_offsets: T
+    string_text: T
+    string_offsets: T
+    name_text: T
+    name_offsets: T
+    value_text: T
+    value_offsets: T
+
+
+def _room_for(
+    size: int, bodies_count: int, capacity: Sequence[int]
+) -> _KernelOutputs[Output]:
+    resources, scopes, rows, pairs = capacity
+    return _KernelOutputs(
+        counts_after_body=Output(np.uint32, 4 * bodies_count),
+        state=Output(np.uint32, 9),
+        resources=Output(np.uint32, 2 * resources),
+        scopes=Output(np.uint32, 4 * scopes),
+        numbers=Output(np.int64, 5 * rows),
+        pair_row=Output(np.int64, pairs),
+        other_bodies=Output(np.uint32, 3 * rows),
+        other_values=Output(np.uint32, 3 * pairs),
+        line_text=Output(np.uint8, size + _GROWTH_BYTES * rows),
+        line_offsets=Output(np.int64, rows + 1),
+        string_text=Output(np.uint8, size + _GROWTH_BYTES * rows),
+        string_offsets=Output(np.int64, len(_STRINGS) * rows + 1),
+        name_text=Output(np.uint8, size),
+        name_offsets=Output(np.int64, pairs + 1),
+        value_text=Output(np.uint8, size + _GROWTH_BYTES * pairs),
+        value_offsets=Output(np.int64, pairs + 1),
+    )
+
+
 def _columns_of(
     body: bytes, bodies: Sequence[bytes], capacity: Sequence[int] = ()
 ) -> _RecordColumns:
@@ -247,39 +292,31 @@ def _columns_of(
     size = len(body)
     limits = zip(_ITEM_BYTES, COUNTS_MAX.values(), strict=True)
     capacity = capacity or [min(size // item + 1, limit) for item, limit in limits]
-    resources, scopes, rows, pairs = capacity
-    strings = len(_STRINGS) * rows
-    after, state, *found = run(
-        "decode_otlp",
-        *(body, ends_of(bodies), len(bodies), RECORD_FIELDS_MAX, *capacity),
-        *(Output(np.uint32, 4 * len(bodies)), Output(np.uint32, 9)),
-        *(Output(np.uint32, 2 * resources), Output(np.uint32, 4 * scopes)),
-        *(Output(np.int64, 5 * rows), Output(np.int64, pairs)),
-        *(Output(np.uint32, 3 * rows), Output(np.uint32, 3 * pairs)),
-        *(Output(np.uint8, size + _GROWTH_BYTES * rows), Output(np.int64, rows + 1)),
-        *(Output(np.uint8, size + _GROWTH_BYTES * rows), Output(np.int64, strings + 1)),
-        *(Output(np.uint8, size), Output(np.int64, pairs + 1)),
-        *(Output(np.uint8, size + _GROWTH_BYTES * pairs), Output(np.int64, pairs + 1)),
-    )
-    outcome, tag, wire_type, other_bodies, other_values, *counts = state.tolist()
+    inputs = body, ends_of(bodies), len(bodies), RECORD_FIELDS_MAX, *capacity
+    room = _room_for(size, len(bodies), capacity)
+    out = _KernelOutputs(*run("decode_otlp", *inputs, *room))
+    outcome, tag, wire_type, other_bodies, other_values, *counts = out.state.tolist()
     _check_outcome(outcome, tag, wire_type)
     if any(count > limit for count, limit in zip(counts, capacity, strict=True)):
         for count, (what, limit) in zip(counts, COUNTS_MAX.items(), strict=True):
             check_count(count, what=what, count_max=limit)
-        del after, state, found  # frees the kernel's memory
+        del out  # frees the kernel's memory
         return _columns_of(body, bodies, counts)
     resources, scopes, rows, pairs = counts
-    lengths = rows, len(_STRINGS) * rows, pairs, pairs
+    resource_ends, _, row_ends, _ = out.counts_after_body.reshape(-1, 4).T.tolist()
     return _RecordColumns(
-        found[0].reshape(-1, 2)[:resources].copy(),
-        found[1].reshape(-1, 4)[:scopes].copy(),
-        found[2].reshape(-1, 5)[:rows].T.copy(),
-        found[3][:pairs].copy(),
-        found[4].reshape(-1, 3)[:other_bodies].copy(),
-        found[5].reshape(-1, 3)[:other_values].copy(),
-        [0, *after[2::4].tolist()],
-        [0, *after[::4].tolist()],
-        *map(copied_texts, found[6::2], found[7::2], lengths, strict=True),
+        resources=out.resources.reshape(-1, 2)[:resources].copy(),
+        scopes=out.scopes.reshape(-1, 4)[:scopes].copy(),
+        numbers=out.numbers.reshape(-1, 5)[:rows].T.copy(),
+        pair_row=out.pair_row[:pairs].copy(),
+        other_bodies=out.other_bodies.reshape(-1, 3)[:other_bodies].copy(),
+        other_values=out.other_values.reshape(-1, 3)[:other_values].copy(),
+        row_edges=[0, *row_ends],
+        resource_edges=[0, *resource_ends],
+        bodies=copied_texts(out.line_text, out.line_offsets, rows),
+        strings=copied_texts(out.string_text, out.string_offsets, len(_STRINGS) * rows),
+        names=copied_texts(out.name_text, out.name_offsets, pairs),
+        values=copied_texts(out.value_text, out.value_offsets, pairs),
     )
 
 

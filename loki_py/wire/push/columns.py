@@ -212,28 +212,34 @@ type _Metadata = (
 
 
 def _laid_out(out: _Outputs, rows: int) -> _Metadata | None:
-    """Return the kernel's columns; None if it made none, or their UTF-8 is invalid."""
-    is_done, count, has_empty, is_ascii = out.summary.tolist()
+    """Return the kernel's columns; None if it made none, or their UTF-8 is invalid.
+
+    The kernel writes one array of cells. With three rows, the cells 0 to 2 are the
+    first name's column, and 3 to 5 are the second's.
+    """
+    is_done, names_count, has_empty, is_ascii = out.summary.tolist()
     if not is_done:
         return None
     row_bytes = None if has_empty else out.row_bytes[:rows].copy()
-    if not count:
+    if not names_count:
         return {}, None, row_bytes
-    cells = count * rows
-    name = out.name.data
-    at = out.name_offset.data
-    text = out.cell_text[: out.cell_offset[cells]]
-    buffers = out.validity[: cells // 8 + 1], out.cell_offset[: cells + 1], text
-    copies = [pa.py_buffer(each.copy()) for each in buffers]
-    values = pa.Array.from_buffers(pa.large_string(), cells, copies)
+    cells_count = names_count * rows
+    validity = out.validity[: cells_count // 8 + 1]
+    offsets = out.cell_offset[: cells_count + 1]
+    text = out.cell_text[: offsets[-1]]
+    buffers = [pa.py_buffer(array.copy()) for array in (validity, offsets, text)]
+    cells = pa.Array.from_buffers(pa.large_string(), cells_count, buffers)
+    name_text, name_offset = out.name.data, out.name_offset.data
     try:
-        firsts = out.first_pair[:count].tolist()
-        names = [str(name[at[pair] : at[pair + 1]], "utf-8") for pair in firsts]
+        names = [
+            str(name_text[name_offset[pair] : name_offset[pair + 1]], "utf-8")
+            for pair in out.first_pair[:names_count].tolist()
+        ]
         if not is_ascii:
-            values.validate(full=True)
+            cells.validate(full=True)
     except UnicodeDecodeError, pa.ArrowInvalid:
         return None
-    columns = map(values.slice, range(0, cells, rows), repeat(rows))
+    columns = map(cells.slice, range(0, cells_count, rows), repeat(rows))
     return dict(zip(names, columns, strict=True)), None, row_bytes
 
 
