@@ -20,6 +20,7 @@ from itertools import chain
 from pathlib import Path
 
 from bench.support.options import some_of
+from launcher.programs import find
 
 RATIO_MAX = 1.25
 ROUNDS_MAX = 3
@@ -152,8 +153,8 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=1)
     args = parser.parse_args()
     workloads = {name: WORKLOADS[name] for name in args.workloads}
-    if "replicas" in workloads and not shutil.which("etcd"):
-        parser.error("replicas needs etcd on PATH; install it, or give --workloads")
+    if "replicas" in workloads and not find("etcd"):
+        parser.error("replicas needs etcd; run scripts/programs, or give --workloads")
     if args.real:
         workloads["real"] = (*_DISK, "--real", *args.real)
     results = [compare(name, workload, args) for name, workload in workloads.items()]

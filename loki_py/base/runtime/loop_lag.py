@@ -15,9 +15,14 @@ WINDOW_SAMPLES = 20
 LATE_S = 0.002
 """A timer that is later than this has waited for other work, or for the GIL."""
 
-TICK_S = 0.005
 SERVING_RATIO = 0.02
-"""While the loop uses this share of a core, a timer every TICK_S finds its pauses."""
+"""While the loop uses this share of a core, a frequent timer finds its pauses."""
+
+TICK_S_MIN = 0.005
+TICK_CPU_S = 0.0025
+"""That timer fires once for this much CPU time of the process, but not more often than
+every TICK_S_MIN. Each wakeup takes about 0.1 ms, so a fixed rate would add a quarter to
+the CPU of a quiet process. A pause may appear shorter by one tick."""
 
 PAUSES_MS = 2, 5, 10, 15, 20, 30, 50, 75, 100, 150, 250, 500, 1000
 
@@ -62,7 +67,7 @@ class LoopLag:
             "The longest pause of the event loop in each half second with requests.",
             buckets=[ms / 1e3 for ms in PAUSES_MS],
         )
-        self._is_serving = False
+        self._tick_s: float | None = None  # None while the loop serves no requests
 
     async def run(self) -> None:
         """Sample the lag periodically until cancelled."""
@@ -86,15 +91,26 @@ class LoopLag:
     async def _period(self) -> float:
         """Wait for PERIOD_S and note the longest pause; return how late that ends."""
         clock = asyncio.get_running_loop().time
-        end_s, cpu_s = clock() + PERIOD_S, time.thread_time()
-        if self._is_serving:
+        end_s = clock() + PERIOD_S
+        loop_s, process_s = time.thread_time(), time.process_time()
+        if self._tick_s is None:
+            await asyncio.sleep(PERIOD_S)
+        else:
             longest_s = 0.0
             while (left_s := end_s - clock()) >= _CLOCK_S:
-                due_s = clock() + min(TICK_S, left_s)
-                await asyncio.sleep(min(TICK_S, left_s))
+                due_s = clock() + min(self._tick_s, left_s)
+                await asyncio.sleep(min(self._tick_s, left_s))
                 longest_s = max(longest_s, clock() - due_s)
             self._pause.observe(longest_s)
-        else:
-            await asyncio.sleep(PERIOD_S)
-        self._is_serving = time.thread_time() - cpu_s > SERVING_RATIO * PERIOD_S
+        self._tick_s = tick_s_for(
+            loop_cores=(time.thread_time() - loop_s) / PERIOD_S,
+            process_cores=(time.process_time() - process_s) / PERIOD_S,
+        )
         return max(clock() - end_s, 0)
+
+
+def tick_s_for(*, loop_cores: float, process_cores: float) -> float | None:
+    """Return the interval of the timer that finds pauses; None if it is not needed."""
+    if loop_cores <= SERVING_RATIO:
+        return None
+    return max(TICK_CPU_S / process_cores, TICK_S_MIN)
