@@ -8,9 +8,16 @@ Pure.
 
 import codecs
 import itertools
-import json
 from collections.abc import Iterable, Iterator
 
+_MARKS = (
+    (codecs.BOM_UTF8, "utf-8-sig"),
+    # Must precede UTF-16: the UTF-32 LE mark starts with the UTF-16 LE mark.
+    (codecs.BOM_UTF32_LE, "utf-32"),
+    (codecs.BOM_UTF32_BE, "utf-32"),
+    (codecs.BOM_UTF16_LE, "utf-16"),
+    (codecs.BOM_UTF16_BE, "utf-16"),
+)
 START_BYTES = 4
 """The encoding is detected from this many bytes at the start of a file."""
 
@@ -30,8 +37,16 @@ codecs.register_error(_INVALID, _invalid)
 
 def encoding_of(start: bytes) -> str:
     """Detect a text's codec from its first bytes; the codec strips any BOM."""
-    # A log that was truncated while its writer went on begins with zeros.
-    return json.detect_encoding(start) if any(start) else "utf-8"
+    for mark, encoding in _MARKS:
+        if start.startswith(mark):
+            return encoding
+    if len(start) >= START_BYTES:
+        zeros = [not byte for byte in start[:START_BYTES]]
+        if zeros == [False, True, False, True]:
+            return "utf-16-le"
+        if zeros == [True, False, True, False]:
+            return "utf-16-be"
+    return "utf-8"
 
 
 def in_utf8(chunks: Iterable[bytes], encoding: str = "") -> Iterator[bytes]:
