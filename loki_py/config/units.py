@@ -9,7 +9,7 @@ import re
 from contextlib import suppress
 from datetime import UTC, date, datetime
 
-from loki_py.base.encoding.rfc3339 import parse_rfc3339, unix_ns_of
+from loki_py.base.encoding.rfc3339 import unix_ns_of
 from loki_py.base.time_units import (
     DAY_NS,
     HOUR_NS,
@@ -105,7 +105,7 @@ def parse_time_ns(value: object) -> int:
         return 0
     if isinstance(value, str):
         with suppress(ValueError):
-            return parse_rfc3339(value)
+            value = datetime.fromisoformat(value)
     if isinstance(value, date) and not isinstance(value, datetime):
         value = datetime(value.year, value.month, value.day, tzinfo=UTC)
     if not isinstance(value, datetime):

@@ -513,11 +513,9 @@ class Ingester:
             log.warning("damaged file not emptied", reason=str(error))
 
     def _tick(self) -> None:
-        config, now_ns = self._config, self._clock.now_ns()
+        now_ns = self._clock.now_ns()
         self._intake.seal_if_due(now_ns)
-        # Only block files are flushed, so a head must not outlast these periods.
-        flush_ns = min(config.chunk_idle_ns, config.chunk_age_ns_max)
-        if 0 < self._state.open.created_ns < now_ns - flush_ns:
+        if self._has_head_to_flush(now_ns):  # only block files are flushed
             self._cutter.seal()
         if self._wal.has_lost_segment():
             log.error("the WAL was deleted; its entries are written to a block file")
@@ -539,6 +537,19 @@ class Ingester:
         metrics.wal_bytes_in_use.set(self._wal.size_bytes)
         files = self._blocks.files.values()
         metrics.block_file_bytes.set(sum(local.file.file_bytes for local in files))
+
+    def _has_head_to_flush(self, now_ns: int) -> bool:
+        """Return whether a tenant with a head is old or idle enough for a flush."""
+        config, generation = self._config, self._state.open
+        age_ns = now_ns - (generation.created_ns or now_ns)
+        if age_ns <= min(config.chunk_age_ns_max, config.chunk_idle_ns):
+            return False
+        last_ns = min(
+            map(self._state.appended_ns.__getitem__, generation.heads), default=now_ns
+        )
+        return (
+            age_ns > config.chunk_age_ns_max or now_ns - last_ns > config.chunk_idle_ns
+        )
 
     async def _count_streams(self) -> None:
         """Forget the tenants without streams, and set the gauges of the others."""

@@ -116,9 +116,9 @@ async def test_shard_of_a_querier_without_memory_is_scanned_here():
 
 
 def test_shards_are_not_exchanged_with_a_release_that_has_other_plans():
-    response = encode_message(MapResponse([SamplesHeader([], 0, [], 0, "")]))
+    response = encode_message(MapResponse([SamplesHeader([], 0, [], 0, "")], {}, "2"))
 
     with pytest.raises(Unavailable, match="plans of version 2"):
         decoded_partials([response], (), ReadStats())
     with pytest.raises(Unavailable, match="plans of version 2"):
-        ShardCalls(None, None).map_packs(PacksRequest("t", [], None), b"")
+        ShardCalls(None, None).map_packs(PacksRequest("t", [], None, (), "2"), b"")

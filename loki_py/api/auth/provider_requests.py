@@ -2,6 +2,8 @@
 
 import ssl
 from collections.abc import Mapping
+from urllib.parse import urlsplit
+from urllib.request import getproxies, proxy_bypass
 
 DOCUMENT_BYTES_MAX = 1 << 20
 
@@ -20,9 +22,16 @@ async def fetch_document(
     """
     import httpx2  # noqa: PLC0415  # slow to import
 
+    # httpx2 would also follow ALL_PROXY, and fail if that names a SOCKS proxy.
+    parts = urlsplit(url)
+    proxy = None if proxy_bypass(parts.netloc) else getproxies().get(parts.scheme)
+    if proxy and "://" not in proxy:
+        proxy = f"http://{proxy}"
     try:
         async with (
-            httpx2.AsyncClient(verify=tls, timeout=None) as client,
+            httpx2.AsyncClient(
+                verify=tls, timeout=None, proxy=proxy, trust_env=False
+            ) as client,
             client.stream("GET", url, headers={**_HEADERS, **headers}) as response,
         ):
             if not response.is_success:

@@ -70,7 +70,8 @@ class ClaimLedger:
         }
         changes: dict[str, int | None] = {}
         self._unreviewed -= resting.keys()
-        for tenant in sorted((due - resting.keys()) | self._unreviewed)[:REVIEWS_MAX]:
+        waiting = [*sorted(due - resting.keys()), *sorted(self._unreviewed - due)]
+        for tenant in waiting[:REVIEWS_MAX]:
             self._unreviewed.discard(tenant)
             if self._review_ns.get(tenant, math.inf) <= monotonic_ns:
                 del self._review_ns[tenant]

@@ -36,8 +36,9 @@ def test_text_is_decoded_correctly_when_it_arrives_in_pieces(size, encoding):
     assert b"".join(in_utf8(parts)).decode() == TEXT
 
 
-def test_log_that_begins_with_a_hole_is_utf8():
-    data = bytes(4_096) + TEXT.encode()
+@pytest.mark.parametrize("start", [bytes(4_096), b"\0", b"a\0", b"\0\0"])
+def test_log_that_begins_with_zeros_is_utf8(start):
+    data = start + TEXT.encode()
 
     assert b"".join(in_utf8([data])) == data
 

@@ -428,5 +428,5 @@ def test_review_of_many_claims_is_spread_over_several_calls(monkeypatch):
         claims.narrow(lambda _: None, now_ns=0, monotonic_ns=n) for n in range(4)
     ]
 
-    assert [[*each] for each in changes] == [["a", "b"], ["c", "d"], ["e"], []]
+    assert [[*each] for each in changes] == [["e", "a"], ["b", "c"], ["d"], []]
     assert claims.granted == {}

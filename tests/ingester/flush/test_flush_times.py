@@ -25,3 +25,15 @@ async def test_tenant_is_flushed_when_its_period_has_passed(
             flushed.append(entries_flushed(rig))
 
     assert flushed == [0, len(THREE)]
+
+
+async def test_short_idle_period_does_not_cut_the_head_of_a_busy_tenant(tmp_path):
+    rig = IngesterRig(tmp_path, chunk_idle_ns=10 * SECOND)
+    async with rig.ingester() as ingester:
+        for second in range(5):
+            await ingester.push(group_of("t", rig.batch((0, second, "busy"))))
+            rig.clock.advance(5 * SECOND)
+            ingester._tick()
+        await ingester._cutter.drained()
+
+        assert list(tmp_path.glob("blocks/*.blocks")) == []
