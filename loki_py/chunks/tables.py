@@ -13,6 +13,8 @@ import pyarrow as pa
 from loki_py.base.encoding.writer_options import ipc_options
 from loki_py.errors import Undecodable
 
+_ON_THIS_THREAD = pa.ipc.IpcReadOptions(use_threads=False)
+
 
 def text_of_table(table: pl.DataFrame) -> str:
     """Return the table as base64 of a zstd-compressed Arrow IPC stream."""
@@ -29,7 +31,8 @@ def table_of_text(text: str, columns: dict[str, type[pl.DataType]]) -> pl.DataFr
     Raises: Undecodable.
     """
     try:
-        with pa.ipc.open_stream(base64.b64decode(text, validate=True)) as reader:
+        data = base64.b64decode(text, validate=True)
+        with pa.ipc.open_stream(data, options=_ON_THIS_THREAD) as reader:
             table = pl.from_arrow(reader.read_all())
     except (pa.ArrowException, OSError, binascii.Error) as error:
         raise Undecodable(f"table of {len(text)} characters: {error}") from error

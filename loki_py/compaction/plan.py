@@ -7,11 +7,13 @@ Pure.
 """
 
 from bisect import bisect
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import compress, pairwise
+from typing import Any
 
 import numpy as np
+import numpy.typing as npt
 import polars as pl
 
 from loki_py.base.time_units import DAY_NS
@@ -28,6 +30,12 @@ SPANS_AT_ONCE_MAX = 32
 """Maximum days or windows written in one pass over the packs; each buffers a row
 group."""
 
+type _Columns = Mapping[str, npt.NDArray[Any]]
+
+
+def _rows_of(columns: _Columns, rows: npt.NDArray[Any]) -> _Columns:
+    return {name: column[rows] for name, column in columns.items()}
+
 
 @dataclass(frozen=True, slots=True)
 class StoredPack:
@@ -35,19 +43,20 @@ class StoredPack:
 
     Attributes:
         file: the position of its index file among the files being merged.
-        chunks: one row per chunk, in the pack's row order. The columns are `stream` (a
-            u32 index into `IndexContents.streams`) and the numeric columns of
-            `model.chunk_refs.CHUNK_COLUMNS`.
+        chunks: columns by name, with one row per chunk, in the pack's row order. They
+            are `stream` (a u32 index into `IndexContents.streams`) and the numeric
+            columns of `model.chunk_refs.CHUNK_COLUMNS`. A data frame's operations would
+            take most of the time of planning a small merge.
     """
 
     ref: PackRef
     file: int
-    chunks: pl.DataFrame
+    chunks: _Columns
 
     @property
     def runs(self) -> StreamRuns:
         names = ("stream", "from", "through")
-        return StreamRuns(*(self.chunks[name].to_numpy() for name in names))
+        return StreamRuns(*(self.chunks[name] for name in names))
 
     @property
     def bounds_ns(self) -> tuple[int, int]:
@@ -79,18 +88,19 @@ class IndexContents:
 
     def entry_of(self, pack: StoredPack) -> PackEntry:
         """Return the index entry of an unchanged pack, for a new index file."""
-        stream = pack.chunks["stream"].to_numpy()
-        chunks = pack.chunks.with_columns(
-            pl.Series("labels", self.streams.texts_at(stream)),
-            pl.Series("fingerprint", self.streams.fingerprints[stream]),
-        )
+        stream = pack.chunks["stream"]
+        columns = {
+            **pack.chunks,
+            "labels": pl.Series(self.streams.texts_at(stream)),
+            "fingerprint": self.streams.fingerprints[stream],
+        }
         ref = pack.ref
         return PackEntry(
             ref.key,
             ref.object_bytes,
             ref.footer_bytes,
             ref.sha256,
-            chunks.select(list(CHUNK_COLUMNS)),
+            pl.DataFrame({name: columns[name] for name in CHUNK_COLUMNS}),
         )
 
 
@@ -100,11 +110,15 @@ def stored_of(files: Sequence[IndexFile]) -> IndexContents:
     table, series = SeriesTable().with_lists(lists)
     packs: dict[str, StoredPack] = {}
     for position, (file, numbers) in enumerate(zip(files, series, strict=True)):
-        stream = pl.Series("stream", numbers[file.chunks["series"].to_numpy()])
-        chunks = file.chunks.with_columns(stream).drop("series").sort("row_first")
-        for number, ref in enumerate(file.packs):
-            own = chunks.filter(pl.col("pack") == number)
-            packs.setdefault(ref.key, StoredPack(ref, position, own))
+        columns = {column.name: column.to_numpy() for column in file.chunks}
+        columns["stream"] = numbers[columns.pop("series")]
+        pack = columns.pop("pack")
+        order = np.lexsort((columns["row_first"], pack))
+        rows_by_pack = np.split(order, np.bincount(pack).cumsum())
+        for ref, rows in zip(file.packs, rows_by_pack, strict=False):
+            packs.setdefault(
+                ref.key, StoredPack(ref, position, _rows_of(columns, rows))
+            )
     streams = SeriesSubset(table, np.arange(len(table)))
     return IndexContents(streams, tuple(packs.values()))
 
@@ -172,9 +186,9 @@ def plan_of(
             (unchanged if stays(pack) else rewritten).append(pack)
             continue
         gone = tombstones[pack.file].gone(pack.runs)
-        rows_gone += int(pack.chunks["rows"].to_numpy()[gone].sum())
+        rows_gone += int(pack.chunks["rows"][gone].sum())
         if not gone.all():
-            rewritten.append(replace(pack, chunks=pack.chunks.filter(~gone)))
+            rewritten.append(replace(pack, chunks=_rows_of(pack.chunks, ~gone)))
     return MergePlan(tuple(unchanged), tuple(rewritten), rows_gone)
 
 

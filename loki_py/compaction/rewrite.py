@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 
 import numpy as np
-import polars as pl
+import numpy.typing as npt
 import pyarrow as pa
 
 from loki_py.base.time_units import DAY_NS
@@ -30,7 +30,7 @@ from loki_py.compaction.output import SpanPacks, Upload
 from loki_py.compaction.plan import Merge, StoredPack
 from loki_py.errors import CorruptData, ObjectNotFound, TruncatedData
 from loki_py.index.files import PackEntry
-from loki_py.model.batch import EntryBatch
+from loki_py.model.batch import EntryBatch, Rows, StreamIndex
 from loki_py.model.labels import LabelSet
 from loki_py.model.tombstones import StreamTombstones
 from loki_py.scan.spec import TIMES_ONLY, Columns
@@ -130,8 +130,8 @@ class Rewriter:
 
     def _opened(self, pack: StoredPack) -> _Input:
         names = ("from", "through", "row_first", "rows")
-        numbers = [pack.chunks[name].to_numpy() for name in names]
-        stream = pack.chunks["stream"].to_numpy()
+        numbers = [pack.chunks[name] for name in names]
+        stream = pack.chunks["stream"]
         with _translating_pack_errors(pack):
             opened = open_pack(self.store, pack.ref)
             selection = PackSelection.of(opened.footer, self.streams, stream, numbers)
@@ -221,30 +221,41 @@ def _batches(
 def _chunks_of(inputs: Sequence[_Input], merge: Merge) -> InputChunks:
     """Return the chunks that have rows in the merge's time range."""
     first_ns, last_ns = max(merge.start_ns, -(1 << 63)), min(merge.end_ns, 1 << 63) - 1
-    frames = []
-    for each in inputs:
-        footer = each.opened.footer
-        row_bytes = EXPANSION_RATIO * footer.object_bytes / max(footer.rows, 1)
-        frames.append(
-            each.pack.chunks.filter(
-                pl.col("through") >= first_ns, pl.col("from") <= last_ns
-            ).select(
-                "stream",
-                pl.col("from", "through").clip(first_ns, last_ns),
-                "bytes",
-                size=pl.max_horizontal("bytes", pl.col("rows") * row_bytes),
-                writer=pl.lit(footer.writer),
-            )
-        )
-    chunks = pl.concat(frames)
-    # Replicas hold the same lines. To estimate a stream's line bytes without
-    # duplicates, scale them down to those of the writer that has the most.
-    chunks = chunks.with_columns(own=pl.col("bytes").sum().over("stream", "writer"))
-    share = (pl.col("own").max() / (pl.col("bytes").sum() + 1)).over("stream")
-    columns = chunks.select(
-        "stream", "from", "through", pl.col("bytes") * share, "size"
+    footers = [source.opened.footer for source in inputs]
+    counts = [len(source.pack.chunks["stream"]) for source in inputs]
+    stream, from_ns, through_ns, line_bytes, rows = (
+        np.concatenate([source.pack.chunks[name] for source in inputs])
+        for name in ("stream", "from", "through", "bytes", "rows")
     )
-    return InputChunks(*(column.to_numpy() for column in columns))
+    row_bytes = [EXPANSION_RATIO * f.object_bytes / max(f.rows, 1) for f in footers]
+    size_bytes = np.maximum(line_bytes, rows * np.repeat(row_bytes, counts))
+    _, writer = np.unique([footer.writer for footer in footers], return_inverse=True)
+    is_kept = (through_ns >= first_ns) & (from_ns <= last_ns)
+    stream, line_bytes = stream[is_kept], line_bytes[is_kept]
+    share = _distinct_share(stream, writer.repeat(counts)[is_kept], line_bytes)
+    return InputChunks(
+        stream,
+        from_ns[is_kept].clip(first_ns, last_ns),
+        through_ns[is_kept].clip(first_ns, last_ns),
+        line_bytes * share[stream],
+        size_bytes[is_kept],
+    )
+
+
+def _distinct_share(
+    stream: StreamIndex, writer: Rows, line_bytes: Rows
+) -> npt.NDArray[np.float64]:
+    """Estimate by stream which share of its chunks' line bytes are no duplicates.
+
+    Replicas hold the same lines, so it is the share of the writer that has the most.
+    """
+    totals = np.bincount(stream, line_bytes)
+    most = np.zeros(len(totals))
+    for number in np.unique(writer).tolist():
+        is_of_writer = writer == number
+        sums = np.bincount(stream[is_of_writer], line_bytes[is_of_writer], len(totals))
+        np.maximum(most, sums, out=most)
+    return most / (totals + 1)
 
 
 @contextmanager

@@ -210,8 +210,8 @@ def encode_index_file(
     Args:
         flushed_ns: see `PackRef`; 0 to derive it from the keys of the packs.
     """
-    tables = [_table_of(pack) for pack in packs]
-    table = pa.concat_tables([SCHEMA.empty_table(), *tables]).unify_dictionaries()
+    tables = [_table_of(pack) for pack in packs] or [SCHEMA.empty_table()]
+    table = pa.concat_tables(tables).unify_dictionaries()
     values = {
         KEY_VERSION: str(FORMAT_VERSION),
         KEY_TENANT: tenant,
@@ -253,7 +253,7 @@ def decode_index_file(data: pa.Buffer | bytes) -> IndexFile:
     fingerprints = np.zeros(len(labels), np.uint64)
     fingerprints[series] = table["fingerprint"].to_numpy()
     packs, pack = _packs_of(table, values)
-    numbers = {name: table[name].cast(pa.int64()).to_numpy() for name in _NUMBERS}
+    numbers = {name: table[name].to_numpy().astype(np.int64) for name in _NUMBERS}
     return IndexFile(
         values[KEY_TENANT].decode(),
         values[KEY_WRITER].decode(),
@@ -300,19 +300,18 @@ def _decoded(
 
 def _table_of(pack: PackEntry) -> pa.Table:
     assert dict(pack.chunks.schema) == CHUNK_COLUMNS
-    chunks = pack.chunks.to_arrow(compat_level=pl.CompatLevel.oldest())
-    rows = len(chunks)
-    columns = {name: chunks[name] for name in CHUNK_COLUMNS}
-    columns["labels"] = columns["labels"].cast(pa.string()).dictionary_encode()
-    columns |= {
-        "pack": pa.repeat(pack.key, rows).cast(pa.string()).dictionary_encode(),
-        "pack_bytes": pa.repeat(pack.object_bytes, rows),
-        "pack_footer_bytes": pa.repeat(pack.footer_bytes, rows),
-        "pack_sha256": pa.repeat(pack.sha256, rows).dictionary_encode(),
+    rows = len(pack.chunks)
+    labels = pack.chunks["labels"].to_arrow(compat_level=pl.CompatLevel.oldest())
+    first_text = np.zeros(rows, np.int32)
+    columns = {
+        **{name: pack.chunks[name].to_numpy() for name in ("fingerprint", *_NUMBERS)},
+        "labels": labels.cast(pa.string()).dictionary_encode(),
+        "pack": pa.DictionaryArray.from_arrays(first_text, [pack.key]),
+        "pack_bytes": np.full(rows, pack.object_bytes),
+        "pack_footer_bytes": np.full(rows, pack.footer_bytes),
+        "pack_sha256": pa.DictionaryArray.from_arrays(first_text, [pack.sha256]),
     }
-    return pa.table(
-        [columns[each.name].cast(each.type) for each in SCHEMA], schema=SCHEMA
-    )
+    return pa.table(columns, schema=SCHEMA)
 
 
 def _packs_of(

@@ -23,4 +23,5 @@ def ipc_options(compression: str | None = None) -> pa.ipc.IpcWriteOptions:
         metadata_version=pa.ipc.MetadataVersion.V5,
         use_legacy_format=False,
         compression=compression,
+        use_threads=False,  # our tables are small, and a handover costs more
     )
