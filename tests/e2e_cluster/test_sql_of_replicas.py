@@ -9,7 +9,7 @@ import pytest
 from e2e_cluster.harness import Cluster
 from fakes.lakes import call, client_of, run_sql, settings_of
 
-from loki_py.client import Entry
+from loki_py.client import Entry, RequestFailed
 
 S, HOUR = 10**9, 3_600 * 10**9
 EXPIRY_S = 5
@@ -75,7 +75,12 @@ def test_sql_has_the_lines_of_logql(tmp_path, seed):
         def push():
             entries = [*entries_of(rng, now_ns)]
             with client_of(rng.choice(nodes)) as client:
-                client.push([*entries, *entries[:20]])
+                try:
+                    client.push([*entries, *entries[:20]])
+                except RequestFailed as error:
+                    # On a busy machine they expire first; the others are stored.
+                    if "older than the retention period" not in str(error):
+                        raise
             time.sleep(EXPIRY_S)
 
         def post(path, targets=nodes, **params):

@@ -132,6 +132,8 @@ async def test_refresh_equals_a_new_query_whatever_happens_in_between(tmp_path, 
             await store.push(
                 *((rng.choice("aabbc"), a, f"n={rng.randrange(3)}") for a in ages)
             )
+            # A cut may reorder entries that were pushed twice; see SECOND.
+            await store.ingester._cutter.drained()
             if rng.random() < 0.1:
                 await store.ingester.flush()
             for text in rng.sample(QUERIES, 4):
