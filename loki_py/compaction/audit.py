@@ -86,6 +86,15 @@ class Audit:
         if has_old or len(records.pages) > 1:
             self.records = self.ledger.fold(self.tenant, records)
 
+    def take_back(self, catalog: Catalog) -> None:
+        """Let `keep` expect the live packs that were once removed, and are restored."""
+        ledger, records = self.ledger, self.records
+        new = (pack_keys_of(catalog.live()) & catalog.packs) - records.expected.keys()
+        # The journal of a directory remembers a removal for longer than the pages.
+        removed = new if ledger.is_local else new & records.removed.keys()
+        if keys := sorted(key for key in removed if not ledger.may_expire(key)):
+            self.records = ledger.take_back(self.tenant, records, keys)
+
     def clear(self) -> None:
         """Expect nothing, since some compactor deletes packs without recording it."""
         if self.records.pages:

@@ -415,12 +415,12 @@ class TenantCompactor:
                 await tools.copies.drop_copies(self.tenant, end_ns=end_ns)
             await self._call(self.refresh)  # the first listing may have raced a merge
         with self._despite_failures():
-            await self._call(self._record_losses, audit)
+            await self._call(self._audit_packs, audit)
         if audit.marked != before and tools.on_losses_changed:
             await tools.on_losses_changed(self.tenant)
         await self._update_ledger()
 
-    def _record_losses(self, audit: Audit) -> None:
+    def _audit_packs(self, audit: Audit) -> None:
         tools = self._tools
         if audit.markers or audit.unlisted(self.catalog):
             try:
@@ -431,6 +431,8 @@ class TenantCompactor:
                 )
             finally:
                 tools.on_changed(self.tenant)
+        if tools.all_keep_ledgers():
+            audit.take_back(self.catalog)
 
     async def _update_ledger(self) -> None:
         if self.audit and self._tools.all_keep_ledgers():

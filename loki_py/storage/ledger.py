@@ -13,7 +13,7 @@ not match the copy. Blocking; methods may raise Unavailable unless they say othe
 import gzip
 import zlib
 from collections.abc import Callable, Collection, Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
@@ -142,6 +142,16 @@ class Ledger:
     def remove(self, tenant: str, keys: Collection[str]) -> None:
         """Stop expecting objects."""
         self._write(tenant, _Page(removed=dict.fromkeys(keys, self.clock.now_ns())))
+
+    def take_back(self, tenant: str, records: Records, keys: Iterable[str]) -> Records:
+        """Revoke the removal of objects that are there again, as from a backup."""
+        back = {key for key in keys if has_object(self.store, key)}
+        if back and (directory := self.directory()):
+            journal.note_added(directory, *sorted(back))
+        if back.isdisjoint(records.removed):
+            return records
+        removed = {key: ns for key, ns in records.removed.items() if key not in back}
+        return self.fold(tenant, replace(records, removed=removed))
 
     def fold(self, tenant: str, records: Records) -> Records:
         """Replace the pages that were read by one with these records."""

@@ -6,6 +6,7 @@ import pytest
 from fakes.compactors import DAY, DELAY, HOUR, World
 
 from loki_py.compaction.audit import accept_packs
+from loki_py.storage.filesystem import FilesystemStore
 from loki_py.storage.ledger import Ledger
 
 LOSS = "t/2023-11-14"
@@ -159,3 +160,37 @@ async def test_crash_at_any_step_of_merging_and_deleting_leaves_no_loss(tmp_path
         if next(steps) <= 0:
             break
     assert count > 8
+
+
+@pytest.mark.parametrize("kinds", [["packs"], ["packs", "index"]])
+@pytest.mark.parametrize(
+    ("directory", "after_ns"), [(None, 0), ("objects", 0), ("objects", 2 * DAY)]
+)
+async def test_pack_from_a_backup_is_missed_like_any_other(
+    tmp_path, kinds, directory, after_ns
+):
+    root = directory and tmp_path / directory
+    store = root and FilesystemStore(root, has_journal=True)
+    if store:
+        store.start()
+    world = World(tmp_path, store)
+    world.ledger = Ledger(world.store, world.clock, lambda: root)
+    world.restart()
+    world.flush(-30)
+    await world.run()
+    backup = world.backup()
+    world.set_limits(retention_period="1d")
+    await world.settle()
+    assert not world.objects("packs")
+    world.set_limits()
+    for _ in range(2):
+        await world.run(after=after_ns)
+
+    outside = FilesystemStore(root) if root else world.store  # has no journal
+    for key, data in backup.items():
+        outside.put(key, data)
+    await world.run()
+    for key in (key for kind in kinds for key in world.objects(kind)):
+        outside.delete(key)
+
+    assert await losses_of(world) == ["t/2023-11-13"]

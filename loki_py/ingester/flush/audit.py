@@ -241,6 +241,8 @@ class FlushAudit:
             useless.append(outcome.index_key)
         for key in useless:
             await call(remove_object, self.checks.store, key, Reason.REPLACED)
+        # Again, since the compactor revokes the removal of a pack that it still finds.
+        await call(self.flusher.ledger.remove, old.tenant, packs)
         new = msgspec.structs.replace(outcome.record, duplicates=DUPLICATES_UNCOUNTED)
         await self.blocks.replace_record(old, new)
         self._last_loss = self.clock.monotonic_ns() + REPORTED_NS, self.lost[old.ulid]
