@@ -24,6 +24,7 @@ OUTDATED_TESTS = {
     "tests/api/http/test_parameter_values.py": "an internal function that has moved",
     "tests/api/push/test_large_bodies.py::"
     "test_large_body_is_decoded_in_a_child_process": "no memory for each entry",
+    "tests/api/query/test_legacy.py": "an internal function that has moved",
     "tests/api/query/test_tail_route.py::"
     "test_bad_parameter_is_answered_before_the_upgrade": "no header X-Query-Id",
     "tests/api/query/test_tail_route.py::"
@@ -35,8 +36,13 @@ OUTDATED_TESTS = {
     "test_compact_prints_the_result_and_fails_if_a_day_has_a_problem": "one member",
     "tests/cli/test_settings.py::"
     "test_cluster_of_loki_without_a_replication_factor_gets_a_note": "one replica",
+    "tests/cli/test_settings.py::"
+    "test_escapes_are_kept_only_if_the_file_is_invalid_otherwise": "escapes of 0.3.0",
+    "tests/cli/test_time_arguments.py": "an internal function that has moved",
     "tests/client/test_client.py::"
     "test_paging_stops_at_the_limit": "no request for one more entry",
+    "tests/client/test_client.py::"
+    "test_samples_are_built_from_a_response_or_its_fields": "an undocumented keyword",
     "tests/client/test_clients_page.py::"
     "test_documented_client_versions_match_the_pinned_versions": "older libraries",
     "tests/client/test_proxies.py::"
