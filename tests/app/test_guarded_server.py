@@ -11,7 +11,7 @@ from urllib.parse import parse_qsl
 import httpx
 import pytest
 from fakes.identity_provider import running_store
-from fakes.slow_writer import SlowWriter
+from fakes.slow_writer import SlowWriter, write_at_once
 from structlog.testing import capture_logs
 
 from loki_py.api.auth.gates import Access
@@ -302,10 +302,10 @@ async def test_tokens_file_is_reloaded_at_run_time(tmp_path):
 
     assert await statuses() == [200, 200, 401]
     for wrong in ("- {name: x}", "nothing: {", "- 1", token_line("reader")):
-        path.write_text(token_line("first") + token_line("second"))
+        write_at_once(path, token_line("first") + token_line("second"))
         await becomes(statuses, [200, 200, 200])
         await becomes(is_good, True)
-        path.write_text(wrong)
+        write_at_once(path, wrong)
         await becomes(is_good, False)
         assert await statuses() == [200, 200, 200]
     path.write_text("")

@@ -8,6 +8,7 @@ from hashlib import sha256
 
 import pytest
 from fakes.identity_provider import bearer, running_store
+from fakes.slow_writer import write_at_once
 
 from loki_py.api import context
 from loki_py.api.auth.access import Caller
@@ -175,7 +176,7 @@ async def test_long_response_ends_when_its_selectors_change(
     watch = context.TokenWatch(headers, gate, api, api.caller_of(headers, gate))
     watch.check()
 
-    (tmp_path / "tokens").write_text(json.dumps([token_of("ab", '{team="a"}')]))
+    write_at_once(tmp_path / "tokens", json.dumps([token_of("ab", '{team="a"}')]))
     async with asyncio.timeout(10):
         while '["a"]' not in (await store.get(TEAMS, headers=bearer("ab"))).text:  # noqa: ASYNC110
             await asyncio.sleep(0.01)

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 from fakes.rigs.compacting_process import Store
+from fakes.slow_writer import write_at_once
 from structlog.testing import capture_logs
 
 PERIOD = "limits_config.retention_period"
@@ -55,9 +56,7 @@ async def test_reloaded_file_is_reported_without_a_round_of_the_compactor(tmp_pa
     await fill(data, *settings)
 
     async def change(period, kinds):
-        new = file.with_suffix(".new")  # an empty file would be a change too
-        new.write_text(f"overrides: {{fake: {{retention_period: {period}}}}}")
-        new.replace(file)
+        write_at_once(file, f"overrides: {{fake: {{retention_period: {period}}}}}")
         async with asyncio.timeout(30):
             while [*(found := await problems_of(store))] != kinds:  # noqa: ASYNC110
                 await asyncio.sleep(0.05)

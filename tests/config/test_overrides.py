@@ -5,7 +5,7 @@ import time
 from pathlib import Path
 
 import pytest
-from fakes.slow_writer import SlowWriter
+from fakes.slow_writer import SlowWriter, write_at_once
 from fakes.waiting import eventually
 from prometheus_client import CollectorRegistry
 from structlog.testing import capture_logs
@@ -114,9 +114,9 @@ def test_later_overrides_file_takes_precedence(path, tmp_path):
 async def test_changed_file_takes_effect_after_the_reload_period(path):
     overrides, succeeded = overrides_of(path)
     await overrides.start()
-    path.write_text("overrides: {t1: {nope: 1}}")
+    write_at_once(path, "overrides: {t1: {nope: 1}}")
     await eventually(lambda: succeeded() == 0)
-    path.write_text("overrides: {t1: {max_query_series: 8}}")
+    write_at_once(path, "overrides: {t1: {max_query_series: 8}}")
     await eventually(lambda: succeeded() == 1)
     await overrides.stop()
 

@@ -1,4 +1,4 @@
-"""A program that writes a file in place, and pauses; no real time passes."""
+"""Write a file that is being reloaded: at once, or in place and with pauses."""
 
 import time
 from types import SimpleNamespace
@@ -6,8 +6,15 @@ from types import SimpleNamespace
 from loki_py.base.runtime import reloading
 
 
+def write_at_once(path, text):
+    """Replace a file. Tests let no file settle, so an emptied one would be used."""
+    new = path.with_suffix(".new")
+    new.write_text(text)
+    new.replace(path)
+
+
 class SlowWriter:
-    """Writes its next part whenever a reader waits for files to settle.
+    """Writes its next part whenever a reader waits; no real time passes.
 
     Attributes:
         waits_s: how long the readers meant to wait.
