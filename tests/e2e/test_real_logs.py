@@ -38,11 +38,11 @@ def files(request, tmp_path):
 
 
 def grep_count(flags, needle, path):
-    """Return how many lines of the file match, as grep counts."""
+    """Return how many lines of the file match, as grep counts without their CRLF."""
     grep = subprocess.run(
-        ["grep", "-a", "-c", flags, "-e", needle, str(path)],
+        ["grep", "-a", "-c", flags, "-e", needle],
+        input=path.read_bytes().replace(b"\r\n", b"\n"),
         capture_output=True,
-        text=True,
         env={"LC_ALL": "C.UTF-8", "PATH": os.environ["PATH"]},
     )
     return int(grep.stdout)
