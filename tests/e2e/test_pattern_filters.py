@@ -1,19 +1,19 @@
 """On a real server, the filters of a pattern divide the lines as its count says."""
 
 import json
-import os
 import random
 from collections import Counter
 from pathlib import Path
 
 import pytest
+from fakes.log_files import LOGHUB
 from fakes.mixed_messages import mixed_lines
 from harness import NS_PER_S, PUSH, Api, Server
 
 ALL = '{service_name=~".+"}'
 START_NS = 1_735_689_600 * NS_PER_S
 RANGE = {"start_ns": START_NS, "end_ns": START_NS + 3_600 * NS_PER_S}
-REAL_LOGS = sorted(Path(os.environ.get("REAL_LOGS", "/absent")).glob("*.log"))
+REAL_LOGS = sorted(Path(LOGHUB or "/absent").glob("*.log"))
 """Further inputs, such as Loghub's samples, whose licence keeps them out of here."""
 
 
