@@ -124,18 +124,22 @@ async def test_refresh_equals_a_new_query_whatever_happens_in_between(tmp_path, 
     rng, refreshed_count = random.Random(seed), 0
     settings = {"head_bytes_max": 3_000, "hot_tier_bytes_max": seed * 20_000}
     async with started(tmp_path, **settings) as store:
-        for _ in range(30):
+        for step in range(30):
             store.clock.advance(rng.choice((0, 1, 4, 10, 45)) * S)
             ages = rng.choices(
                 (-12, 0, 1, 2, 30, 200, 900), (1, 40, 20, 9, 1, 1, 1), k=9
             )
-            await store.push(
-                *((rng.choice("aabbc"), a, f"n={rng.randrange(3)}") for a in ages)
-            )
-            # A cut may reorder entries that were pushed twice; see SECOND.
-            await store.ingester._cutter.drained()
-            if rng.random() < 0.1:
-                await store.ingester.flush()
+            rows = [
+                (rng.choice("aabbc"), age, f"n={rng.randrange(3)} step={step}")
+                for age in ages
+            ]
+            # A duplicate may take the place of either copy. A retry follows its push
+            # at once, so both places give the same order.
+            for _attempt in range(rng.choice((1, 1, 2))):
+                await store.push(*rows)
+                await store.ingester._cutter.drained()
+                if rng.random() < 0.1:
+                    await store.ingester.flush()
             for text in rng.sample(QUERIES, 4):
                 back_s, range_s = (
                     rng.choice((0, 0, 0, 0, 35)),
