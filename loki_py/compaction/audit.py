@@ -9,7 +9,7 @@ Blocking; used by one thread at a time for each tenant.
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from loki_py.base.runtime.logs import logger_of
 from loki_py.compaction.catalog import Catalog, FileSummary, pack_keys_of
@@ -73,17 +73,20 @@ class Audit:
                     self.ledger.store, marker_of(key, RequestState.CANCELLED), b""
                 )
         self.forget(expired)
-        self._keep({key: span_of(key) for key in listed})
+        if new := self._unknown_of({key: span_of(key) for key in listed}):
+            self.ledger.keep(tenant, new)
+            self.records = self.ledger.read(tenant)
 
     def keep(self, catalog: Catalog) -> None:
         """Expect the live packs and requests from now on, and fold the ledger."""
-        self._keep({key: span_of(key) for key in self.requests.last_read(self.tenant)})
-        self._keep(
-            {k: s for k, s in _spans_of(catalog.live()).items() if k in catalog.packs}
-        )
+        requests = {key: span_of(key) for key in self.requests.last_read(self.tenant)}
+        live = _spans_of(catalog.live())
+        packs = {key: span for key, span in live.items() if key in catalog.packs}
+        new = self._unknown_of(requests | packs)
         records, now_ns = self.records, self.ledger.clock.now_ns()
         has_old = any(abs(now_ns - ns) > REMOVED_NS for ns in records.removed.values())
-        if has_old or len(records.pages) > 1:
+        if new or has_old or len(records.pages) > 1:
+            records = replace(records, expected=records.expected | new)
             self.records = self.ledger.fold(self.tenant, records)
 
     def take_back(self, catalog: Catalog) -> None:
@@ -140,12 +143,11 @@ class Audit:
             remove_object(store, marker, Reason.REPLACED)
         self.markers = {m: v for m, v in self.markers.items() if v[0] in needed}
 
-    def _keep(self, spans: Mapping[str, Span]) -> None:
+    def _unknown_of(self, spans: Mapping[str, Span]) -> dict[str, Span]:
+        """Return the objects that the ledger should expect, and does not name yet."""
         records, may_expire = self.records, self.ledger.may_expire
         unknown = spans.keys() - records.expected.keys() - records.removed.keys()
-        if new := {key: spans[key] for key in unknown if not may_expire(key)}:
-            self.ledger.keep(self.tenant, new)
-            self.records = self.ledger.read(self.tenant)
+        return {key: spans[key] for key in unknown if not may_expire(key)}
 
 
 def unlisted_packs(catalog: Catalog, expected: Mapping[str, Span]) -> dict[str, Span]:

@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
+from loki_py.base.runtime.lru import Lru
 from loki_py.base.system.durable_files import write_paced
 from loki_py.base.system.file_errors import explained
 from loki_py.base.system.folders import make_folder, sync_folder
@@ -31,6 +32,9 @@ TAIL_BYTES = 32 << 10
 CACHED_READS_MIN = 64
 """After this many consecutive page cache hits, further reads are expected to hit."""
 
+DURABLE_FOLDERS_MAX = 20_000
+"""A store remembers for this many folders that it has synced their parents."""
+
 
 class FilesystemStore:
     """An `ObjectStore` below one directory.
@@ -44,6 +48,7 @@ class FilesystemStore:
         self._has_journal = has_journal
         self._unfinished = root / UNFINISHED_FOLDER
         self._cached_reads = CACHED_READS_MIN
+        self._durable = Lru[bool](DURABLE_FOLDERS_MAX)
 
     @property
     def has_slow_reads(self) -> bool:
@@ -65,7 +70,7 @@ class FilesystemStore:
                 _remove_unless_in_use(leftover)
 
     def put(self, key: str, source: bytes | Path) -> None:
-        """Write a temporary file, sync it, rename it, and sync the folders."""
+        """Write a temporary file, sync it, rename it, and sync its folder."""
         target = self._path_of(key)
         with _translating_os_errors(key):
             unfinished = self._unfinished / secrets.token_hex(8)
@@ -78,12 +83,12 @@ class FilesystemStore:
                             write_paced(file, iter(partial(data.read, 1 << 20), b""))
                     else:
                         write_paced(file, [source])
-                    target.parent.mkdir(parents=True, exist_ok=True)
+                    self._make_folder(target.parent)
                     unfinished.rename(target)
             except BaseException:
                 unfinished.unlink(missing_ok=True)
                 raise
-            self._sync_folders(target.parent)
+            sync_folder(target.parent)
         if self._is_recorded(key):
             journal.note_added(self._root, key)
 
@@ -156,13 +161,16 @@ class FilesystemStore:
             finally:
                 os.close(descriptor)
 
-    def _sync_folders(self, folder: Path) -> None:
-        """Sync `folder` and its parents up to the root, so a new object is durable."""
-        # Folders that this put did not create are synced too: another process may have
-        # just created one without having synced it yet.
-        while folder != self._root.parent:
-            sync_folder(folder)
-            folder = folder.parent
+    def _make_folder(self, folder: Path) -> None:
+        """Create a folder below the root, and make the path to it durable."""
+        if folder == self._root or (folder.is_dir() and self._durable.get(folder)):
+            return
+        self._durable.drop(folder)
+        self._make_folder(folder.parent)
+        # An existing folder is synced too: another process may have just created it.
+        folder.mkdir(exist_ok=True)
+        sync_folder(folder.parent)
+        self._durable.put(folder, True)
 
 
 @contextlib.contextmanager

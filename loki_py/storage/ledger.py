@@ -14,7 +14,7 @@ import gzip
 import zlib
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 
 import msgspec
@@ -80,6 +80,9 @@ class Ledger:
     clock: Clock
     directory: Callable[[], Path | None] = lambda: None
     lifetime_ns: int = 0
+    _store_in: Callable[[Path], ObjectStore] = field(
+        default_factory=lambda: cache(FilesystemStore), init=False
+    )
 
     @property
     def is_local(self) -> bool:
@@ -171,7 +174,7 @@ class Ledger:
     @property
     def _pages(self) -> ObjectStore:
         directory = self.directory()
-        return FilesystemStore(directory / journal.FOLDER) if directory else self.store
+        return self._store_in(directory / journal.FOLDER) if directory else self.store
 
     def _pages_in(self, prefix: str) -> list[str]:
         return [key for key in self._pages.list(prefix) if key.endswith(_SUFFIX)]

@@ -3,6 +3,7 @@
 import errno
 import fcntl
 import os
+import shutil
 from pathlib import Path
 
 import pytest
@@ -141,9 +142,9 @@ def test_objects_are_visible_to_a_second_store_on_the_same_directory(tmp_path):
     assert make_filesystem_store(tmp_path).get("a/key") == b"x"
 
 
-def test_put_syncs_the_file_and_every_folder_above_it(tmp_path, monkeypatch):
-    """A power failure after `put` loses neither the data nor a directory entry."""
-    store = make_filesystem_store(tmp_path)
+@pytest.fixture
+def synced(monkeypatch):
+    """The paths that were synced."""
     synced = []
     sync = os.fsync
 
@@ -153,8 +154,35 @@ def test_put_syncs_the_file_and_every_folder_above_it(tmp_path, monkeypatch):
         sync(descriptor)
 
     monkeypatch.setattr(os, "fsync", fsync)
+    return synced
+
+
+@pytest.mark.parametrize("exists", [False, True])
+def test_put_syncs_the_file_and_every_folder_above_it(tmp_path, synced, exists):
+    """A power failure after `put` loses neither the data nor a directory entry."""
+    store = make_filesystem_store(tmp_path)
+    if exists:  # another process has not synced it yet
+        (tmp_path / "deep/bucket/a/b").mkdir(parents=True)
+    synced.clear()
+
     store.put("a/b/key", b"x")
 
     bucket = str(tmp_path / "deep/bucket")
     assert synced[0].startswith(f"{bucket}/{UNFINISHED_FOLDER}/")
-    assert synced[1:] == [f"{bucket}/a/b", f"{bucket}/a", bucket]
+    assert synced[1:] == [bucket, f"{bucket}/a", f"{bucket}/a/b"]
+
+
+def test_put_syncs_a_known_parent_again_only_if_its_folder_was_deleted(
+    tmp_path, synced
+):
+    store, bucket = make_filesystem_store(tmp_path), tmp_path / "deep/bucket"
+    store.put("a/b/first", b"x")
+    synced.clear()
+
+    store.put("a/b/second", b"x")
+    assert synced[1:] == [f"{bucket}/a/b"]
+
+    shutil.rmtree(bucket / "a")
+    synced.clear()
+    store.put("a/b/third", b"x")
+    assert synced[1:] == [f"{bucket}", f"{bucket}/a", f"{bucket}/a/b"]
