@@ -11,6 +11,7 @@ Blocking; runs in the merge process.
 import shutil
 from bisect import bisect
 from collections.abc import Collection, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -18,7 +19,9 @@ from pathlib import Path
 import msgspec
 
 from loki_py.base.runtime.clock import new_ulid
+from loki_py.base.runtime.lanes import is_small
 from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.turns import taking
 from loki_py.compaction.catalog import FileSummary, pack_keys_of
 from loki_py.compaction.index_jobs import summarize
 from loki_py.compaction.plan import (
@@ -107,6 +110,11 @@ def merge_files(space: Workspace, job: MergeJob) -> PublishedMerge | None:
         PackDamaged: the merge can be retried without the files that list the pack.
         Superseded, Unavailable, OSError: a later try may work.
     """
+    with taking(space.turn) if is_small(job.line_bytes) else nullcontext():
+        return _merged(space, job)
+
+
+def _merged(space: Workspace, job: MergeJob) -> PublishedMerge | None:
     stored, tombstones, plan = _planned(space, job)
     if not (plan.rewritten or plan.rows_gone or _regroups(job)):
         return None

@@ -16,6 +16,7 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
+from loki_py.base.runtime.turns import waiting
 from loki_py.base.time_units import DAY_NS
 from loki_py.chunks.pack.byte_ranges import SparseFile
 from loki_py.chunks.pack.column_choice import names_by_priority
@@ -37,7 +38,7 @@ from loki_py.scan.spec import TIMES_ONLY, Columns
 from loki_py.shaping.shaper import masked_lines_of
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.fetch import prefetched
-from loki_py.storage.packs import open_pack
+from loki_py.storage.packs import FetchedFooter, fetch_footer
 
 READ_BYTES = 4 << 20
 """How many bytes of log lines are decoded in one batch."""
@@ -91,7 +92,7 @@ class Rewriter:
 
         Raises: PackDamaged, Unavailable.
         """
-        source, days = self._opened(pack), set[int]()
+        source, days = self._opened(pack, self._footer_of(pack)), set[int]()
         with ThreadPoolExecutor(FETCH_THREADS, "merge") as pool:
             for batch in _batches(pool, [(source, source.selection)], TIMES_ONLY):
                 days.update(np.unique(batch.timestamp_ns // DAY_NS).tolist())
@@ -103,7 +104,10 @@ class Rewriter:
         Raises: PackDamaged, Unavailable, OSError.
         """
         with ThreadPoolExecutor(FETCH_THREADS, "merge") as pool:
-            inputs = list(pool.map(self._opened, merge.packs))
+            with waiting():
+                fetched = list(pool.map(self._footer_of, merge.packs))
+            inputs = list(map(self._opened, merge.packs, fetched, strict=True))
+            del fetched
             footers = [each.opened.footer for each in inputs]
             has_rest = any(footer.has_rest for footer in footers)
             span = {"start_ns": merge.start_ns, "end_ns": merge.end_ns}
@@ -128,12 +132,16 @@ class Rewriter:
                 output.abandon()
         return output.entries
 
-    def _opened(self, pack: StoredPack) -> _Input:
+    def _footer_of(self, pack: StoredPack) -> FetchedFooter:
+        with _translating_pack_errors(pack):
+            return fetch_footer(self.store, pack.ref)
+
+    def _opened(self, pack: StoredPack, fetched: FetchedFooter) -> _Input:
         names = ("from", "through", "row_first", "rows")
         numbers = [pack.chunks[name] for name in names]
         stream = pack.chunks["stream"]
         with _translating_pack_errors(pack):
-            opened = open_pack(self.store, pack.ref)
+            opened = fetched.decoded()
             selection = PackSelection.of(opened.footer, self.streams, stream, numbers)
         return _Input(pack, opened, selection)
 

@@ -3,8 +3,9 @@
 Blocking.
 """
 
+import threading
 from collections.abc import Callable, Collection, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from loki_py.base.runtime.clock import Clock, new_ulid
@@ -42,6 +43,7 @@ class Workspace:
         writer: the name of this instance; it is part of every new object key.
         folder: where each merge makes a folder for its temporary files.
         lasting_store: the same store, with the storage class for packs that will stay.
+        turn: that of the small merges; see `turns`.
     """
 
     store: ObjectStore
@@ -50,6 +52,7 @@ class Workspace:
     clock: Clock
     at_step: AtStep = lambda _: None
     lasting_store: ObjectStore | None = None
+    turn: threading.Lock = field(default_factory=threading.Lock)
 
     def new_key(
         self, tenant: str, kind: ObjectKind, day: str, *, earliest_ns: int = 0

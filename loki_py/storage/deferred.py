@@ -5,6 +5,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+from loki_py.base.runtime.turns import waiting
 from loki_py.storage.abc import ObjectInput, ObjectStore
 
 
@@ -59,3 +60,27 @@ class DeferredStore(ForwardingStore):
     @property
     def has_slow_reads(self) -> bool:
         return self._chosen is None or self._chosen.has_slow_reads
+
+
+class WaitedStore(ForwardingStore):
+    """An `ObjectStore` whose callers give up their turn during each request."""
+
+    def __init__(self, store: ObjectStore) -> None:
+        self._store = store
+
+    def chosen(self) -> ObjectStore:
+        return self._store
+
+    @property
+    def has_slow_reads(self) -> bool:
+        return self._store.has_slow_reads
+
+    put = waiting()(ForwardingStore.put)
+    get = waiting()(ForwardingStore.get)
+    open_input = waiting()(ForwardingStore.open_input)
+    size = waiting()(ForwardingStore.size)
+    delete = waiting()(ForwardingStore.delete)
+
+    def list(self, prefix: str) -> Iterator[str]:
+        with waiting():
+            return iter([*self._store.list(prefix)])

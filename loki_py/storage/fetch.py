@@ -10,6 +10,7 @@ from concurrent.futures import Executor
 
 import pyarrow as pa
 
+from loki_py.base.runtime.turns import waiting
 from loki_py.chunks.pack.byte_ranges import ByteRange, coalesce
 from loki_py.errors import TruncatedData
 
@@ -45,7 +46,8 @@ class Fetch:
         """
         buffers = []
         for (offset, length), request in zip(self._ranges, self._requests, strict=True):
-            data = request.result()
+            with waiting():
+                data = request.result()
             if len(data) != length:
                 raise TruncatedData(f"range has {len(data)} bytes of {length}")
             buffers.append((offset, pa.py_buffer(data)))

@@ -1,5 +1,7 @@
 """Open packs that an index file lists. Blocking; called on threads."""
 
+from typing import NamedTuple
+
 import pyarrow as pa
 
 from loki_py.chunks.pack.footer import PackFooter
@@ -9,14 +11,32 @@ from loki_py.index.files import PackRef
 from loki_py.storage.abc import ObjectStore
 
 
+class FetchedFooter(NamedTuple):
+    """The end of a pack, and the function that reads its other bytes."""
+
+    tail: pa.Buffer
+    object_bytes: int
+    read: RangeReader
+
+    def decoded(self) -> Pack:
+        """Raises: CorruptData."""
+        footer = PackFooter.decode(self.tail, object_bytes=self.object_bytes)
+        return Pack(footer, self.read)
+
+
 def open_pack(store: ObjectStore, ref: PackRef) -> Pack:
     """Return the pack; only its footer is fetched.
 
     Raises: CorruptData, ObjectNotFound, Unavailable.
     """
+    return fetch_footer(store, ref).decoded()
+
+
+def fetch_footer(store: ObjectStore, ref: PackRef) -> FetchedFooter:
+    """Raises: ObjectNotFound, TruncatedData, Unavailable."""
     read = reader_of_pack(store, ref)
     tail = read(ref.object_bytes - ref.footer_bytes, ref.footer_bytes)
-    return Pack(PackFooter.decode(tail, object_bytes=ref.object_bytes), read)
+    return FetchedFooter(tail, ref.object_bytes, read)
 
 
 def reader_of_pack(store: ObjectStore, ref: PackRef) -> RangeReader:

@@ -61,6 +61,7 @@ def workspace_of(
     from loki_py.app.stores import store_of  # noqa: PLC0415
     from loki_py.compaction.workspace import Workspace  # noqa: PLC0415
     from loki_py.config.storage_schema import LASTING_CLASSES  # noqa: PLC0415
+    from loki_py.storage.deferred import WaitedStore  # noqa: PLC0415
 
     store = lasting = store_of(config, environment, CollectorRegistry())
     store.open()
@@ -71,7 +72,11 @@ def workspace_of(
         lasting.open()
     folder = scratch_of(config, instance_id)
     return Workspace(
-        store.store, instance_id, folder, environment.clock, lasting_store=lasting.store
+        WaitedStore(store.store),
+        instance_id,
+        folder,
+        environment.clock,
+        lasting_store=WaitedStore(lasting.store),
     )
 
 

@@ -2,5 +2,6 @@
 
 Reading order: `clock`, `logs`, `metrics`, `loop_lag`, `caches`, `lru`, `generations`,
 `tasks`, `shared_calls`, `supervisor`, `reloading`, `mirror`, `lifecycle`,
-`checkpoints`, `pace`, `tracebacks`, `threads`, `handover`, `scheduler`, `lanes`.
+`checkpoints`, `pace`, `tracebacks`, `threads`, `handover`, `scheduler`, `lanes`,
+`turns`.
 """

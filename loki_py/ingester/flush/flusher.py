@@ -28,6 +28,7 @@ import numpy as np
 from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.base.runtime.clock import Clock, SystemClock, new_ulid
 from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.turns import taking, waiting
 from loki_py.chunks.block.parts import BlockPart
 from loki_py.chunks.pack.column_choice import names_by_priority
 from loki_py.chunks.pack.order import pack_order_of
@@ -103,6 +104,9 @@ PACK_BYTES_MIN = SLICE_BYTES
 
 FREE_BYTES_MIN = 4 * PACK_BYTES_MIN
 """With less free disk space, packs have the minimum size and are built in memory."""
+
+IN_MEMORY_BYTES_MAX = 1 << 20
+"""Up to this size of its entries, a flush saves the cost of a temporary file."""
 
 _DISK_FULL_ERRNOS = frozenset({errno.ENOSPC, errno.EDQUOT})
 
@@ -205,14 +209,14 @@ class _BlockMerge:
             `ahead` is None after the last slice.
         duplicates: the number of duplicates dropped from the slices before `position`.
         damage: the first error found in each damaged block file, keyed by generation.
-        is_disk_full: whether a pack did not fit on the local disk.
+        is_in_memory: whether packs are built in memory, because they are small or one
+            did not fit on the local disk.
     """
 
     def __init__(self, job: PackJob) -> None:
         tenant, files = job.tenant, job.files
         self.tenant, self.parts_count = tenant, job.parts_count
         self.damage: dict[int, str] = {}
-        self.is_disk_full = False
         self.position = self.duplicates = 0
         self.ahead: EntryBatch | None = None
         self.keeps_copies = job.keeps_copies
@@ -221,6 +225,7 @@ class _BlockMerge:
         self._removed = job.removed.over(self._streams) if job.removed else None
         self._has_rest = any(local.file.has_rest(tenant) for local in files)
         sizes, newest_ns = self._extents()
+        self.is_in_memory = not job.keeps_copies and sizes.sum() <= IN_MEMORY_BYTES_MAX
         self._ranks, _ = pack_order_of(self._streams, ends=newest_ns)
         slices = list(self._slices_without(job.without, sizes))
         first = len(slices) * job.part // job.parts_count
@@ -391,8 +396,7 @@ class Flusher:
             without: streams to leave out because they are durable elsewhere. At least
                 one stream must remain.
             removed: entries to leave out, if the files were flushed before.
-            is_small: small flushes upload concurrently, but encode one at a time. Many
-                busy threads would keep the GIL from the event loop.
+            is_small: small flushes upload concurrently, but encode one at a time.
             is_urgent: whether another process must not pause the work for queries.
             stays_hot: whether the hot tier will keep the files, and remove the copies
                 of their packs.
@@ -459,45 +463,41 @@ class Flusher:
 
     def write_packs(self, job: PackJob, path: Path, put: Put) -> WrittenPacks:
         """Write the job's packs to the temporary file `path`, and upload each."""
-        with (turn := self._turn_of(job)):
-            merge = _BlockMerge(job)
         packs: list[PackEntry] = []
-        while merge.ahead is not None:
-            key = pack_key(
-                job.tenant,
-                now_ns=job.newest_ns,
-                ulid=new_ulid(job.now_ns),
-                writer=self._instance_id,
-            )
-            packs.append(self._write_pack(merge, key, path, put, turn))
+        with self._turn_of(job):
+            merge = _BlockMerge(job)
+            while merge.ahead is not None:
+                key = pack_key(
+                    job.tenant,
+                    now_ns=job.newest_ns,
+                    ulid=new_ulid(job.now_ns),
+                    writer=self._instance_id,
+                )
+                packs.append(self._write_pack(merge, key, path, put))
         return WrittenPacks(packs, merge.duplicates, merge.damage)
 
     def _turn_of(self, job: PackJob) -> AbstractContextManager[object]:
-        return self._encoding if job.is_small else nullcontext()
+        return taking(self._encoding) if job.is_small else nullcontext()
 
     def _write_pack(
-        self,
-        merge: _BlockMerge,
-        key: str,
-        path: Path,
-        put: Put,
-        turn: AbstractContextManager[object],
+        self, merge: _BlockMerge, key: str, path: Path, put: Put
     ) -> PackEntry:
-        """Write and upload the next pack, by way of a local file if there is room."""
-        try:
-            with turn:
-                summary = self._on_disk(path, merge)
-            if summary is not None:
-                put(key, path)
-                if merge.keeps_copies:
-                    pack_copies.keep_copy(self._folder, key, path)
-        finally:
-            path.unlink(missing_ok=True)
+        """Write and upload the next pack, by way of a local file or from memory."""
+        summary = None
+        if not merge.is_in_memory:
+            try:
+                if (summary := self._on_disk(path, merge)) is not None:
+                    with waiting():
+                        put(key, path)
+                    if merge.keeps_copies:
+                        pack_copies.keep_copy(self._folder, key, path)
+            finally:
+                path.unlink(missing_ok=True)
         if summary is None:
             memory = io.BytesIO()
-            with turn:
-                summary = merge.write(memory, self._instance_id, PACK_BYTES_MIN)
-            put(key, memory.getvalue())
+            summary = merge.write(memory, self._instance_id, PACK_BYTES_MIN)
+            with waiting():
+                put(key, memory.getvalue())
         return PackEntry(
             key,
             summary.object_bytes,
@@ -509,7 +509,7 @@ class Flusher:
     def _on_disk(self, path: Path, merge: _BlockMerge) -> PackSummary | None:
         """Write the next pack to a file; rewind and return None if the disk is full."""
         free_bytes = self._free_bytes(self._folder) // merge.parts_count
-        if merge.is_disk_full or free_bytes < FREE_BYTES_MIN:
+        if free_bytes < FREE_BYTES_MIN:
             return None
         position, duplicates = merge.position, merge.duplicates
         try:
@@ -523,7 +523,7 @@ class Flusher:
             )
         merge.seek(position)
         merge.duplicates = duplicates
-        merge.is_disk_full = True
+        merge.is_in_memory = True
         return None
 
     def _free_bytes(self, folder: Path) -> int:

@@ -21,6 +21,12 @@ from loki_py.ingester.flush.flusher import (
 )
 
 
+@pytest.fixture(autouse=True)
+def _packs_in_files(monkeypatch):
+    """Let these tiny flushes write temporary files, as larger ones do."""
+    monkeypatch.setattr("loki_py.ingester.flush.flusher.IN_MEMORY_BYTES_MAX", 0)
+
+
 async def test_flushes_during_a_store_outage_do_not_fill_the_disk(tmp_path):
     """The temporary pack file is removed after every attempt."""
     rig = IngesterRig(tmp_path)
