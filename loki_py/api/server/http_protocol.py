@@ -69,7 +69,7 @@ class HttpProtocol(HttpToolsProtocol):
     _timeout_timer: asyncio.TimerHandle | None = None
     _write_timer: asyncio.TimerHandle | None = None
     _cert_expiry_timer: asyncio.TimerHandle | None = None
-    _is_refused = False
+    _is_refused = _is_in_request = False
     _overhead_bytes = 0
     """The received bytes that count towards `HEADERS_BYTES_MAX`: headers, trailers and
     chunk framing. It is reset after a request's headers and after its body. Each part
@@ -119,12 +119,17 @@ class HttpProtocol(HttpToolsProtocol):
                 self._refuse(*_BAD_REQUEST)
         except _TooLarge as error:
             self._refuse(*_TOO_LARGE, str(error))
-        if self._timeout_timer is None and self._waits_for_a_request:
+        if self._timeout_timer is not None:
+            return
+        if self._is_in_request:  # most requests arrive at once, and need no timer
+            self._set_timeout(self._timeouts.read_s_max, self._request_is_late)
+        elif self._waits_for_a_request:
             self._set_timeout(self.timeout_keep_alive, self.transport.abort)
 
     def on_message_begin(self) -> None:
-        """Start the read timeout, because a request has begun."""
-        self._set_timeout(self._timeouts.read_s_max, self._request_is_late)
+        """End the idle timeout, because a request has begun."""
+        self._is_in_request = True
+        self._cancel_timeout()
         super().on_message_begin()
 
     def on_headers_complete(self) -> None:
@@ -155,11 +160,13 @@ class HttpProtocol(HttpToolsProtocol):
     def on_message_complete(self) -> None:
         """Cancel the read timeout, because the request is complete."""
         self._overhead_bytes = 0
+        self._is_in_request = False
         self._cancel_timeout()
         super().on_message_complete()
 
     def handle_websocket_upgrade(self) -> None:
         """Hand the connection over to the websocket protocol."""
+        self._is_in_request = False
         self._cancel_timeout()
         self._cancel_cert_expiry()
         super().handle_websocket_upgrade()
