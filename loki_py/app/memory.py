@@ -11,11 +11,11 @@ import gc
 import os
 import sys
 
-GC_THRESHOLDS = (10_000, 2, 200)
-"""High thresholds make garbage collection rare; requests leave few objects behind.
+GC_THRESHOLDS = (3_000, 2, 700)
+"""High thresholds make full collections rare; requests leave few objects behind.
 
-The first two bound the usual pause, since 50,000 objects hold the GIL for 20 ms. A
-collection of the middle generation looks at the survivors of three young ones.
+The first two bound the usual pause, since 10,000 objects hold the GIL for up to 10 ms.
+A collection of the middle generation looks at the survivors of three young ones.
 """
 
 SWITCH_INTERVAL_S = 0.001
