@@ -12,7 +12,7 @@ import asyncio
 import math
 import secrets
 import shutil
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -50,10 +50,7 @@ from loki_py.ingester.flush.flusher import Flusher, WriteElsewhere
 from loki_py.ingester.flush.handover import Successors
 from loki_py.ingester.flush.hot_tier import HotTier
 from loki_py.ingester.flush.idle_streams import IdleStreams
-from loki_py.ingester.flush.scheduler import (
-    FlushScheduler,
-    OnFlushed,
-)
+from loki_py.ingester.flush.scheduler import FlushScheduler
 from loki_py.ingester.head.generation import Generation, IngesterState
 from loki_py.ingester.intake import Claimant, Intake
 from loki_py.ingester.losses import LocalLosses
@@ -75,6 +72,9 @@ from loki_py.storage.ledger import Ledger
 
 TICK_SECONDS = 1.0
 """How often the age of the heads and the free disk space are checked."""
+
+type FlushListener = Callable[[str, str, bytes], None]
+"""Gets the arguments of `OnFlushed`, on a thread. The flush waits for it."""
 
 log = logger_of("ingester")
 
@@ -158,7 +158,8 @@ class Ingester:
             write_packs,
             settings.ledger,
         )
-        self._listeners: list[OnFlushed] = []
+        self._listeners: list[FlushListener] = []
+        self._lanes = Lanes("flush")
         self._connect_flushes(FlushChecks(store, settings.removals, overrides, clock))
         self.rules = AdmissionRules(
             overrides, config.unordered_window_ns, config.chunk_idle_ns, ownership
@@ -179,7 +180,7 @@ class Ingester:
         state = self._state
         blocks = self._blocks
         config = self._config
-        lanes = Lanes("flush")
+        lanes = self._lanes
         self.audit = FlushAudit(
             blocks,
             checks,
@@ -353,7 +354,7 @@ class Ingester:
         """Refuse pushes from now on; reads and flushes continue."""
         self._intake.is_open = False
 
-    def on_flushed(self, listener: OnFlushed) -> None:
+    def on_flushed(self, listener: FlushListener) -> None:
         """Call the listener with every index file that a flush writes."""
         self._listeners.append(listener)
 
@@ -558,11 +559,11 @@ class Ingester:
         async for tenant, table in stepwise([*self._state.tables.items()]):
             self._metrics.streams.labels(tenant).set(len(table))
 
-    def _notify_flushed(self, tenant: str, key: str, data: bytes) -> None:
+    async def _notify_flushed(self, tenant: str, key: str, data: bytes) -> None:
         if self._claims is not None:
             self._claims.note_flush(tenant)
         for listener in self._listeners:
-            listener(tenant, key, data)
+            await self._lanes.call(listener, tenant, key, data)
 
     def _recover(self) -> int:
         """Open the block files and replay the WAL.

@@ -6,7 +6,7 @@ objects. Used on the event loop, by one trim of the hot tier at a time.
 
 import asyncio
 import math
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 
 import msgspec
@@ -20,7 +20,7 @@ from loki_py.errors import LokiError
 from loki_py.ingester.blocks.flush_records import DUPLICATES_UNCOUNTED, FlushRecord
 from loki_py.ingester.blocks.store import BlockStore, HotFlush
 from loki_py.ingester.flush.checks import FlushChecks, Verdicts
-from loki_py.ingester.flush.flusher import Flusher, FlushOutcome
+from loki_py.ingester.flush.flusher import Flusher, FlushOutcome, OnFlushed
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.model.object_keys import prefix_of
 from loki_py.storage.removal import Reason, remove_object
@@ -37,7 +37,6 @@ class FlushAudit:
 
     Attributes:
         lanes: those of the flushes, so that their memory is bounded together.
-        on_flushed: see `OnFlushed`.
         replaced: the ULIDs of the flushes whose packs were replaced by compaction.
         errors: why the last check of a tenant failed.
         lost: a missing object of each flush that is not uploaded again yet, by ULID.
@@ -49,7 +48,7 @@ class FlushAudit:
     lanes: Lanes
     clock: Clock
     metrics: IngesterMetrics
-    on_flushed: Callable[[str, str, bytes], None]
+    on_flushed: OnFlushed
     replaced: set[str] = field(default_factory=set)
     errors: dict[str, str] = field(default_factory=dict)
     lost: dict[str, str] = field(default_factory=dict)
@@ -230,7 +229,7 @@ class FlushAudit:
                 removed=removed,
             )
         outcome = self._copies[old.ulid]
-        self.on_flushed(old.tenant, outcome.index_key, outcome.index)
+        await self.on_flushed(old.tenant, outcome.index_key, outcome.index)
         if outcome.damage:
             await call(self.blocks.quarantine_damaged, outcome.damage)
         # Queries would fail on an index file whose pack is missing.

@@ -16,7 +16,7 @@ import errno
 import io
 import shutil
 import threading
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
 from itertools import pairwise
@@ -168,6 +168,9 @@ class WrittenPacks(NamedTuple):
 
 type Put = Callable[[str, bytes | Path], None]
 """Uploads an object, like `ObjectStore.put`."""
+
+type OnFlushed = Callable[[str, str, bytes], Awaitable[None]]
+"""Is awaited with tenant, index key and index bytes once a flush is durable."""
 
 type WriteElsewhere = Callable[[PackJob, Path, Put], WrittenPacks | None]
 """`Flusher.write_packs` in other processes; returns None if they cannot do it."""

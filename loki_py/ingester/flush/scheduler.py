@@ -6,7 +6,7 @@ flush that fails is repeated in the next round; its entries stay where they are.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
+from collections.abc import AsyncIterator, Collection, Iterable, Sequence
 from contextlib import asynccontextmanager
 from enum import Enum
 
@@ -28,7 +28,7 @@ from loki_py.config.schema import IngesterConfig
 from loki_py.errors import LokiError, Unavailable
 from loki_py.ingester.blocks.flush_records import DUPLICATES_UNCOUNTED, FlushRecord
 from loki_py.ingester.blocks.store import BlockStore, LocalFile
-from loki_py.ingester.flush.flusher import Flusher, FlushOutcome
+from loki_py.ingester.flush.flusher import Flusher, FlushOutcome, OnFlushed
 from loki_py.ingester.flush.handover import (
     Successors,
     handed_over,
@@ -50,9 +50,6 @@ class FlushReason(Enum):
     MAX_AGE = "max_age"
     FORCED = "forced"
 
-
-OnFlushed = Callable[[str, str, bytes], None]
-"""Called with tenant, index key and index bytes once a flush is durable."""
 
 BACKLOG_PACKS = 3
 """A flush larger than this multiple of `pack_target_size` does not yield to queries."""
@@ -240,7 +237,7 @@ class FlushScheduler:
                 self._metrics.chunks_sent.inc(len(elsewhere))
                 return
         outcome = await self._try_flush(tenant, files, elsewhere, reason)
-        self._on_flushed(tenant, outcome.index_key, outcome.index)
+        await self._on_flushed(tenant, outcome.index_key, outcome.index)
         if outcome.damage:
             async with self._quarantining:  # tenants share files
                 await self._lanes.call(self._blocks.quarantine_damaged, outcome.damage)
