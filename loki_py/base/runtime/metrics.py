@@ -1,6 +1,5 @@
 """The process's metrics: the registry, and the metrics common to all servers."""
 
-import asyncio
 import platform
 import threading
 import time
@@ -28,9 +27,8 @@ from prometheus_client.registry import Collector
 from loki_py.base.runtime.caches import CACHES, SizedCache
 from loki_py.base.runtime.logs import LogLevel
 from loki_py.base.runtime.lru import Lru
+from loki_py.base.runtime.tasks import stepwise
 from loki_py.base.time_units import NS_PER_S
-
-MANY_SAMPLES = 100
 
 TENANTS_MAX = 10_000
 """Only this many of the most recently active tenants have their own series."""
@@ -145,13 +143,8 @@ class Snapshot(Collector):
 
 
 async def snapshot_of(registry: CollectorRegistry) -> Snapshot:
-    """Collect all metrics; let other tasks run after each one that has many series."""
-    metrics = []
-    for metric in registry.collect():
-        metrics.append(metric)
-        if len(metric.samples) > MANY_SAMPLES:
-            await asyncio.sleep(0)
-    return Snapshot(metrics)
+    """Collect all metrics, in steps; one may have a series for each tenant."""
+    return Snapshot([metric async for metric in stepwise(registry.collect())])
 
 
 def new_registry(version: str) -> CollectorRegistry:

@@ -228,16 +228,16 @@ class Scheduler:
         # Methods acquire this lock directly; going through `changed` is slower.
         self._lock = threading.RLock()
         self.changed = threading.Condition(self._lock)
-        self._priority_until_s: dict[Job, float] = {}
+        self._priority_until_s: dict[Preemptible, float] = {}
         self._usage_s: dict[str, float] = {}
         self._decayed_s = now_s()
         self._thread = threading.local()
 
-    def start(self, job: Job) -> None:
+    def start(self, job: Preemptible) -> None:
         with self._lock:
             self._priority_until_s[job] = self.now_s() + PRIORITY_S
 
-    def finish(self, job: Job) -> None:
+    def finish(self, job: Preemptible) -> None:
         with self._lock:
             if self._priority_until_s.pop(job, None) is not None:
                 self.changed.notify_all()
@@ -267,13 +267,15 @@ class Scheduler:
             return  # never pause the event loop: the new request needs it too
         self.charge(tenant)
 
-        def is_lighter(job: Job) -> bool:
+        def is_lighter(job: Preemptible) -> bool:
             usage_s = self._usage_s
             return usage_s.get(job.tenant, 0) * USAGE_RATIO < usage_s.get(tenant, 0)
 
         self.pause(PAUSE_S_MAX, is_lighter)
 
-    def pause(self, seconds_max: float, goes_first: Callable[[Job], bool]) -> None:
+    def pause(
+        self, seconds_max: float, goes_first: Callable[[Preemptible], bool]
+    ) -> None:
         """Wait while a young request satisfies `goes_first`, at most `seconds_max`."""
         with self._lock:
             end_s = self.now_s() + seconds_max
@@ -336,14 +338,20 @@ class BackgroundJob:
 
     Args:
         is_urgent: returns whether the work must not pause any more; thread-safe.
+        goes_first: whether, once it is urgent, requests pause for it instead.
     """
 
     tenant = ""
 
     def __init__(
-        self, is_urgent: Callable[[], bool], scheduler: Scheduler = SCHEDULER
+        self,
+        is_urgent: Callable[[], bool],
+        scheduler: Scheduler = SCHEDULER,
+        *,
+        goes_first: bool = False,
     ) -> None:
         self._is_urgent, self._scheduler = is_urgent, scheduler
+        self._goes_first = goes_first
         self._credit_s = PRIORITY_S
         self._resumed_s = scheduler.now_s()
 
@@ -351,13 +359,18 @@ class BackgroundJob:
         """Do the work on this thread."""
         context = copy_context()
         context.run(current_job.set, self)
-        return context.run(work, *args, **kwargs)
+        try:
+            return context.run(work, *args, **kwargs)
+        finally:
+            self._scheduler.finish(self)
 
     def checkpoint(self) -> None:
         paused_s = self._scheduler.now_s()
         credit_s = min(self._credit_s + paused_s - self._resumed_s, PRIORITY_S)
         if not self._is_urgent():
-            self._scheduler.pause(credit_s, lambda _: True)
+            self._scheduler.pause(credit_s, lambda job: job is not self)
+        elif self._goes_first:  # like a new request of a tenant that has used no CPU
+            self._scheduler.start(self)
         self._resumed_s = self._scheduler.now_s()
         self._credit_s = credit_s - (self._resumed_s - paused_s)
 

@@ -38,11 +38,12 @@ STABLE_S = 300.0
 RESTART_S_MIN = 0.25
 RESTART_S_MAX = 30.0
 
-STEP_ITEMS_MAX = 16
+STEP_ITEMS_MAX = 64
 """Work for many items, such as tenants, lets the event loop run after this many."""
 
-STEP_S = 0.002
-"""Such work also leaves the event loop to others after this long, and for as long."""
+STEP_S_MIN, STEP_S_MAX = 0.002, 0.008
+"""Such work also pauses after it has run for as long as its last pause, within these
+bounds. So it gets up to half of a busy event loop."""
 
 FAILURE_KEY = "task_failure"
 """The key of a `TaskFailure` in the context that an exception handler gets."""
@@ -264,16 +265,19 @@ async def stepwise[T](
 ) -> AsyncIterator[T]:
     """Yield the items, and let other tasks run after each `step_items` of them.
 
-    After STEP_S of work it pauses for as long. A push needs about ten iterations of the
-    event loop, and would otherwise wait for a step in each of them.
+    A step that has used up its time is followed by a real pause. A push needs about ten
+    iterations of the event loop, and would otherwise wait for a step in each of them.
     """
-    resumed_s = time.monotonic()
+    left_s, resumed_s = STEP_S_MIN, time.monotonic()
     for count, item in enumerate(items):
-        if count and time.monotonic() - resumed_s >= STEP_S:
-            await asyncio.sleep(STEP_S)
-            resumed_s = time.monotonic()
+        paused_s = time.monotonic()
+        left_s -= paused_s - resumed_s
+        if count and left_s <= 0:
+            await asyncio.sleep(STEP_S_MIN)
+            left_s = min(max(time.monotonic() - paused_s, STEP_S_MIN), STEP_S_MAX)
         elif count and not count % step_items:
             await asyncio.sleep(0)
+        resumed_s = time.monotonic()
         yield item
 
 

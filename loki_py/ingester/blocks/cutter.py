@@ -8,6 +8,7 @@ generations are waiting, `room` makes pushes wait, and then refuses them.
 import asyncio
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 
 import numpy as np
 import numpy.typing as npt
@@ -126,8 +127,11 @@ ROOM_WAIT_SECONDS_MAX = 10.0
 
 RETRY_SECONDS = 1.0
 
-INDEXED_AT_ONCE_MAX = 4
+INDEXED_AT_ONCE_MAX = 64
 """A cut lets the event loop run after it has indexed or replaced this many heads."""
+
+URGENT_RATIO = 0.25
+"""A cut goes before queries once the next generation has this part of its size."""
 
 log = logger_of("ingester")
 
@@ -252,7 +256,9 @@ class Cutter:
         return True
 
     async def _cut(self, generation: Generation) -> None:
-        background = BackgroundJob(is_urgent=lambda: len(self._state.sealed) > 1)
+        background = BackgroundJob(
+            partial(self._is_urgent, generation), goes_first=True
+        )
         staged = {tenant: head.staged() for tenant, head in generation.heads.items()}
         copies = await asyncio.to_thread(background.run, _copies_of, staged)
         del staged  # it keeps the groups of the pushes in memory
@@ -273,6 +279,11 @@ class Cutter:
             del generation.heads[tenant]
             copies.pop(tenant, None)
             del snapshots[-1:]
+
+    def _is_urgent(self, generation: Generation) -> bool:
+        """Return whether pushes wait for a cut, or soon will; for any thread."""
+        is_filling = self._state.open.bytes >= URGENT_RATIO * generation.bytes
+        return is_filling or len(self._state.sealed) > 1
 
     def open_replayed(self, generation: Generation) -> None:
         """Make the last generation of the WAL replay the open generation.

@@ -275,6 +275,25 @@ def test_background_work_pauses_no_longer_than_it_works(fake, is_urgent, paused_
     assert fake.paused_s == pytest.approx(paused_s)
 
 
+@pytest.mark.parametrize(
+    ("is_urgent", "goes_first", "paused_s"),
+    [(True, True, PAUSE_S_MAX), (True, False, 0), (False, True, 0)],
+)
+def test_requests_pause_only_for_urgent_work_that_goes_first(
+    fake, is_urgent, goes_first, paused_s
+):
+    background = BackgroundJob(lambda: is_urgent, fake.scheduler, goes_first=goes_first)
+
+    def work():
+        checkpoint()
+        fake.scheduler.yield_to_lighter("busy")  # as a query's thread does
+
+    background.run(work)
+    fake.scheduler.yield_to_lighter("busy")
+
+    assert fake.paused_s == paused_s
+
+
 def test_old_pool_ends_the_threads_of_a_burst_once_it_is_idle(monkeypatch):
     monkeypatch.setattr("loki_py.base.runtime.threads.THREADS_AGE_S_MAX", -1)
     pool, barrier = FairThreadPool(32, each_max=4, name="burst"), threading.Barrier(4)

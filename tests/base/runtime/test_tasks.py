@@ -3,12 +3,15 @@
 import asyncio
 import contextlib
 import time
+from types import SimpleNamespace
 
 import pytest
 
+from loki_py.base.runtime import tasks
 from loki_py.base.runtime.tasks import (
     STEP_ITEMS_MAX,
-    STEP_S,
+    STEP_S_MAX,
+    STEP_S_MIN,
     end_task,
     for_each,
     stepwise,
@@ -105,7 +108,30 @@ async def test_slow_steps_leave_the_event_loop_many_iterations():
     pushing = asyncio.create_task(push())
     async for step in stepwise(range(4), 1):
         events.append(step)
-        time.sleep(STEP_S)  # noqa: ASYNC251  # the work of a step
+        time.sleep(STEP_S_MIN)  # noqa: ASYNC251  # the work of a step
     await pushing
 
     assert events.index("push") <= 2
+
+
+@pytest.mark.parametrize(
+    ("others_s", "step_s"), [(0, STEP_S_MIN), (0.005, 0.005), (0.1, STEP_S_MAX)]
+)
+async def test_step_lasts_as_long_as_the_pause_before_it(monkeypatch, others_s, step_s):
+    """Otherwise a cut of many tenants would starve on a busy event loop."""
+    item_s, clock = 2**-13, SimpleNamespace(now_s=0.0)
+    steps_s = [0.0]
+
+    async def sleep(seconds):
+        clock.now_s += max(seconds, others_s)
+        if seconds:
+            steps_s.append(0.0)
+
+    monkeypatch.setattr(tasks, "time", SimpleNamespace(monotonic=lambda: clock.now_s))
+    monkeypatch.setattr(tasks, "asyncio", SimpleNamespace(sleep=sleep))
+    async for _ in stepwise(range(1_000)):
+        clock.now_s += item_s
+        steps_s[-1] += item_s
+
+    assert len(steps_s) > 10
+    assert steps_s[1:-1] == pytest.approx([step_s] * (len(steps_s) - 2), abs=item_s)
