@@ -355,7 +355,7 @@ def test_real_logs_have_levels_and_patterns(open_page, store):
     now_ns = time.time_ns()
     for path in sorted(Path(LOGHUB).glob("*.log")):
         lines = path.read_text(errors="replace").splitlines()
-        pairs = [(now_ns - 10**9 * k, line) for k, line in enumerate(lines) if line]
+        pairs = [(now_ns - 10**6 * k, line) for k, line in enumerate(lines) if line]
         push(store, [({"loghub": path.stem}, pairs)])
     page = open_page(query='{loghub=~".+"}')
     expect(page.locator("#counts")).to_contain_text(re.compile("error.*warn.*info"))
