@@ -93,7 +93,7 @@ class Rewriter:
         Raises: PackDamaged, Unavailable.
         """
         source, days = self._opened(pack, self._footer_of(pack)), set[int]()
-        with ThreadPoolExecutor(FETCH_THREADS, "merge") as pool:
+        with _fetching_threads() as pool:
             for batch in _batches(pool, [(source, source.selection)], TIMES_ONLY):
                 days.update(np.unique(batch.timestamp_ns // DAY_NS).tolist())
         return days
@@ -103,7 +103,7 @@ class Rewriter:
 
         Raises: PackDamaged, Unavailable, OSError.
         """
-        with ThreadPoolExecutor(FETCH_THREADS, "merge") as pool:
+        with _fetching_threads() as pool:
             with waiting():
                 fetched = list(pool.map(self._footer_of, merge.packs))
             inputs = list(map(self._opened, merge.packs, fetched, strict=True))
@@ -196,6 +196,16 @@ class _Input:
             if len(data) != length:
                 raise TruncatedData(f"range has {len(data)} bytes of {length}")
         return data
+
+
+@contextmanager
+def _fetching_threads() -> Iterator[Executor]:
+    pool = ThreadPoolExecutor(FETCH_THREADS, "merge")
+    try:
+        yield pool
+    finally:
+        with waiting():  # after an error, other requests may still be running
+            pool.shutdown()
 
 
 def _wanted_of(

@@ -43,7 +43,7 @@ class Workspace:
         writer: the name of this instance; it is part of every new object key.
         folder: where each merge makes a folder for its temporary files.
         lasting_store: the same store, with the storage class for packs that will stay.
-        turn: that of the small merges; see `turns`.
+        turn: the lock that lets one small merge compute at a time.
     """
 
     store: ObjectStore

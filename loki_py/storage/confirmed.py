@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
 
+from loki_py.base.runtime.turns import waiting
 from loki_py.errors import ObjectNotFound, Unavailable
 from loki_py.storage.abc import ObjectStore
 
@@ -37,7 +38,8 @@ def put_confirmed(store: ObjectStore, key: str, source: bytes | Path) -> None:
             if (stored_bytes := store.size(key)) == size_bytes:
                 return
             problem = f"has {stored_bytes} of its {size_bytes} bytes"
-        time.sleep(pause_s)
+        with waiting():
+            time.sleep(pause_s)
     raise Unavailable(f"the object store acknowledged {key}, but {problem}")
 
 

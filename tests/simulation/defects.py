@@ -159,7 +159,10 @@ DEFECTS: dict[str, dict[str, object]] = {
         "ingester.flush.checks.FlushChecks.absent": lambda *_, **__: set(),
     },
     # Whatever a listing lacks was removed on purpose.
-    "no-ledger": {"storage.ledger.Ledger.keep": lambda *_: None},
+    "no-ledger": {
+        "storage.ledger.Ledger.keep": lambda *_: None,
+        "compaction.audit.Audit._unknown_of": lambda *_: {},
+    },
     # A listing ends with the first page that has no token.
     "believed-listing": {"storage.listings.whole_listing": _pages_with_tokens},
     # A line filter takes one line of a shape for all, whatever its variables hold.

@@ -228,7 +228,8 @@ class _BlockMerge:
         self._removed = job.removed.over(self._streams) if job.removed else None
         self._has_rest = any(local.file.has_rest(tenant) for local in files)
         sizes, newest_ns = self._extents()
-        self.is_in_memory = not job.keeps_copies and sizes.sum() <= IN_MEMORY_BYTES_MAX
+        is_tiny = int(sizes.sum()) <= IN_MEMORY_BYTES_MAX
+        self.is_in_memory = is_tiny and not job.keeps_copies
         self._ranks, _ = pack_order_of(self._streams, ends=newest_ns)
         slices = list(self._slices_without(job.without, sizes))
         first = len(slices) * job.part // job.parts_count
