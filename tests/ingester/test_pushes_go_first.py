@@ -1,39 +1,36 @@
 """Cuts and flushes leave the event loop to pushes, and cuts keep up with them."""
 
 import asyncio
-import threading
 
 import pytest
 from fakes.ingester_rig import IngesterRig
 from fakes.ingesters import group_of
 
-from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.base.runtime.scheduler import SCHEDULER
 
 
-@pytest.mark.parametrize(("later_count", "has_priority"), [(1, False), (50, True)])
+@pytest.mark.parametrize(("later_count", "is_urgent"), [(1, False), (50, True)])
 async def test_cut_goes_before_queries_while_the_next_generation_fills(
-    tmp_path, later_count, has_priority
+    tmp_path, later_count, is_urgent
 ):
-    rig, may_write, found = IngesterRig(tmp_path), threading.Event(), []
+    rig, found = IngesterRig(tmp_path), []
     rows = [(0, n, f"line {n}") for n in range(100)]
     async with rig.ingester() as ingester:
-        write = ingester._blocks.write
+        may_cut, cut = asyncio.Event(), ingester._cutter._cut
 
-        def write_later(*args):
-            assert may_write.wait(30)
-            checkpoint()
-            found.append(any(not job.tenant for job in SCHEDULER._priority_until_s))
-            return write(*args)
+        async def cut_later(*args):
+            await may_cut.wait()
+            found.append(SCHEDULER._preferred[-1]())
+            await cut(*args)
 
-        ingester._blocks.write = write_later
+        ingester._cutter._cut = cut_later
         await ingester.push(group_of("t", rig.batch(*rows)))
         ingester._cutter.seal()
         await ingester.push(group_of("t", rig.batch(*rows[:later_count])))
-        may_write.set()
+        may_cut.set()
         await ingester._cutter.drained()
 
-        assert found == [has_priority]
+        assert found == [is_urgent]
 
 
 async def test_flush_is_indexed_on_a_thread_before_it_counts_as_done(tmp_path):

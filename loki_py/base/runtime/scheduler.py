@@ -8,7 +8,8 @@ quarters, and some capacity always remains for the next one. `FairSemaphore` and
 The CPU cannot be divided that way, because threads share the GIL: beside two busy
 threads a small request takes ten times as long as alone. Instead, long-running work
 pauses at its checkpoints (`base/runtime/checkpoints.py`) while a tenant that has used
-less CPU has a *young* request: a request that started less than PRIORITY_S ago. See
+less CPU has a *young* request: a request that started less than PRIORITY_S ago.
+Requests also pause for background work that pushes would otherwise wait for. See
 `Scheduler`.
 """
 
@@ -16,12 +17,12 @@ import asyncio
 import threading
 import time
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Hashable, Iterable
+from collections.abc import AsyncIterator, Callable, Hashable, Iterable, Iterator
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, contextmanager, suppress
 from contextvars import Token, copy_context
 from dataclasses import dataclass, field
-from operator import attrgetter
+from operator import attrgetter, call
 from typing import Any, NamedTuple, Self
 
 from loki_py.base.runtime.checkpoints import Preemptible, current_job
@@ -47,6 +48,10 @@ PRIORITY_S = 0.25
 
 PAUSE_S_MAX = 0.05
 """The longest pause at one checkpoint, so that long work always makes progress."""
+
+PAUSED_PER_WORKED = 3
+"""A request pauses for urgent background work up to this many times as long as it has
+run since its last checkpoint."""
 
 STARVED_S = 0.25
 """Work that has waited this long behind another job's may get a spare thread."""
@@ -228,16 +233,17 @@ class Scheduler:
         # Methods acquire this lock directly; going through `changed` is slower.
         self._lock = threading.RLock()
         self.changed = threading.Condition(self._lock)
-        self._priority_until_s: dict[Preemptible, float] = {}
+        self._priority_until_s: dict[Job, float] = {}
         self._usage_s: dict[str, float] = {}
+        self._preferred: tuple[Callable[[], bool], ...] = ()
         self._decayed_s = now_s()
         self._thread = threading.local()
 
-    def start(self, job: Preemptible) -> None:
+    def start(self, job: Job) -> None:
         with self._lock:
             self._priority_until_s[job] = self.now_s() + PRIORITY_S
 
-    def finish(self, job: Preemptible) -> None:
+    def finish(self, job: Job) -> None:
         with self._lock:
             if self._priority_until_s.pop(job, None) is not None:
                 self.changed.notify_all()
@@ -262,20 +268,35 @@ class Scheduler:
         """Pause this thread while a tenant that used less CPU has a new request."""
         if {*map(attrgetter("tenant"), tuple(self._priority_until_s))} <= {tenant}:
             return
-        with suppress(RuntimeError):
-            asyncio.get_running_loop()
-            return  # never pause the event loop: the new request needs it too
+        if _is_on_event_loop():  # the new request needs it too
+            return
         self.charge(tenant)
 
-        def is_lighter(job: Preemptible) -> bool:
+        def is_lighter(job: Job) -> bool:
             usage_s = self._usage_s
             return usage_s.get(job.tenant, 0) * USAGE_RATIO < usage_s.get(tenant, 0)
 
         self.pause(PAUSE_S_MAX, is_lighter)
 
-    def pause(
-        self, seconds_max: float, goes_first: Callable[[Preemptible], bool]
-    ) -> None:
+    @contextmanager
+    def preferring(self, is_urgent: Callable[[], bool]) -> Iterator[None]:
+        """During the block, slow all requests down while its work `is_urgent`."""
+        with self._lock:
+            self._preferred += (is_urgent,)
+        try:
+            yield
+        finally:
+            with self._lock:
+                self._preferred = (*(p for p in self._preferred if p is not is_urgent),)
+                self.changed.notify_all()
+
+    def yield_to_urgent(self, worked_s: float) -> None:
+        """Pause this thread if preferred work is urgent."""
+        if any(map(call, self._preferred)) and not _is_on_event_loop():
+            with self._lock:
+                self.changed.wait(min(PAUSED_PER_WORKED * worked_s, PAUSE_S_MAX))
+
+    def pause(self, seconds_max: float, goes_first: Callable[[Job], bool]) -> None:
         """Wait while a young request satisfies `goes_first`, at most `seconds_max`."""
         with self._lock:
             end_s = self.now_s() + seconds_max
@@ -286,6 +307,14 @@ class Scheduler:
                 if wait_s <= 0:
                     return
                 self.changed.wait(wait_s)
+
+
+def _is_on_event_loop() -> bool:
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return False
+    return True
 
 
 SCHEDULER = Scheduler()
@@ -307,9 +336,11 @@ class Job:
     is_over: bool = False
     on_end: list[Callable[[], None]] = field(default_factory=list)
     _outer: Token[Preemptible | None] | None = field(default=None, init=False)
+    _resumed_s: float = field(default=0, init=False)
 
     def __enter__(self) -> Self:
         self._outer = current_job.set(self)
+        self._resumed_s = self.scheduler.now_s()
         if self.tenant:
             self.scheduler.start(self)
         return self
@@ -330,7 +361,10 @@ class Job:
     def checkpoint(self) -> None:
         if self.is_over:
             raise ClientGone("the request has ended")
-        self.scheduler.yield_to_lighter(self.tenant)
+        scheduler = self.scheduler
+        scheduler.yield_to_urgent(scheduler.now_s() - self._resumed_s)
+        scheduler.yield_to_lighter(self.tenant)
+        self._resumed_s = scheduler.now_s()
 
 
 class BackgroundJob:
@@ -338,20 +372,14 @@ class BackgroundJob:
 
     Args:
         is_urgent: returns whether the work must not pause any more; thread-safe.
-        goes_first: whether, once it is urgent, requests pause for it instead.
     """
 
     tenant = ""
 
     def __init__(
-        self,
-        is_urgent: Callable[[], bool],
-        scheduler: Scheduler = SCHEDULER,
-        *,
-        goes_first: bool = False,
+        self, is_urgent: Callable[[], bool], scheduler: Scheduler = SCHEDULER
     ) -> None:
         self._is_urgent, self._scheduler = is_urgent, scheduler
-        self._goes_first = goes_first
         self._credit_s = PRIORITY_S
         self._resumed_s = scheduler.now_s()
 
@@ -359,18 +387,13 @@ class BackgroundJob:
         """Do the work on this thread."""
         context = copy_context()
         context.run(current_job.set, self)
-        try:
-            return context.run(work, *args, **kwargs)
-        finally:
-            self._scheduler.finish(self)
+        return context.run(work, *args, **kwargs)
 
     def checkpoint(self) -> None:
         paused_s = self._scheduler.now_s()
         credit_s = min(self._credit_s + paused_s - self._resumed_s, PRIORITY_S)
         if not self._is_urgent():
-            self._scheduler.pause(credit_s, lambda job: job is not self)
-        elif self._goes_first:  # like a new request of a tenant that has used no CPU
-            self._scheduler.start(self)
+            self._scheduler.pause(credit_s, lambda _: True)
         self._resumed_s = self._scheduler.now_s()
         self._credit_s = credit_s - (self._resumed_s - paused_s)
 

@@ -18,7 +18,7 @@ from loki_py.base.encoding.string_views import as_views
 from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.base.runtime.clock import new_ulid
 from loki_py.base.runtime.logs import logger_of
-from loki_py.base.runtime.scheduler import BackgroundJob
+from loki_py.base.runtime.scheduler import SCHEDULER, BackgroundJob
 from loki_py.base.runtime.tasks import stepwise, supervise, unrecoverable
 from loki_py.chunks.block.format import BlockFileHeader
 from loki_py.chunks.block.writer import encode_block_file
@@ -131,7 +131,8 @@ INDEXED_AT_ONCE_MAX = 64
 """A cut lets the event loop run after it has indexed or replaced this many heads."""
 
 URGENT_RATIO = 0.25
-"""A cut goes before queries once the next generation has this part of its size."""
+"""A cut goes before queries once the open generation has this share of the sealed
+one's size."""
 
 log = logger_of("ingester")
 
@@ -240,7 +241,9 @@ class Cutter:
         """
         try:
             if self._state.sealed:
-                await self._cut(self._state.sealed[0])
+                is_urgent = partial(self._is_urgent, self._state.sealed[0])
+                with SCHEDULER.preferring(is_urgent):
+                    await self._cut(self._state.sealed[0], BackgroundJob(is_urgent))
             await self.delete_cut_segments()
         except Exception as error:
             self._metrics.cut_failures.inc()
@@ -255,10 +258,7 @@ class Cutter:
         self.last_error = ""
         return True
 
-    async def _cut(self, generation: Generation) -> None:
-        background = BackgroundJob(
-            partial(self._is_urgent, generation), goes_first=True
-        )
+    async def _cut(self, generation: Generation, background: BackgroundJob) -> None:
         staged = {tenant: head.staged() for tenant, head in generation.heads.items()}
         copies = await asyncio.to_thread(background.run, _copies_of, staged)
         del staged  # it keeps the groups of the pushes in memory

@@ -276,22 +276,21 @@ def test_background_work_pauses_no_longer_than_it_works(fake, is_urgent, paused_
 
 
 @pytest.mark.parametrize(
-    ("is_urgent", "goes_first", "paused_s"),
-    [(True, True, PAUSE_S_MAX), (True, False, 0), (False, True, 0)],
+    ("is_urgent", "worked_s", "paused_s"),
+    [(True, 0.001, 0.003), (True, 1, PAUSE_S_MAX), (False, 1, 0)],
 )
-def test_requests_pause_only_for_urgent_work_that_goes_first(
-    fake, is_urgent, goes_first, paused_s
+def test_request_pauses_for_urgent_work_in_proportion_to_its_own(
+    fake, is_urgent, worked_s, paused_s
 ):
-    background = BackgroundJob(lambda: is_urgent, fake.scheduler, goes_first=goes_first)
+    with Job("busy", fake.scheduler) as job:
+        with fake.scheduler.preferring(lambda: is_urgent):
+            fake.now_s += worked_s
+            job.checkpoint()
+            fake.scheduler.yield_to_lighter("busy")  # as before each part of a push
+        fake.now_s += worked_s
+        job.checkpoint()
 
-    def work():
-        checkpoint()
-        fake.scheduler.yield_to_lighter("busy")  # as a query's thread does
-
-    background.run(work)
-    fake.scheduler.yield_to_lighter("busy")
-
-    assert fake.paused_s == paused_s
+    assert fake.paused_s == pytest.approx(paused_s)
 
 
 def test_old_pool_ends_the_threads_of_a_burst_once_it_is_idle(monkeypatch):
