@@ -50,8 +50,17 @@ def write_with_release(server, released, names):
     return found
 
 
-@pytest.mark.parametrize("clients", CLIENTS)
-@pytest.mark.parametrize("mode", MODES)
+@pytest.mark.parametrize(
+    ("mode", "clients"),
+    [
+        # Only a store that ignored the header gets a mode that depends on its clients.
+        (mode, clients)
+        if mode == "ignored" or clients == "one name"
+        else pytest.param(mode, clients, marks=pytest.mark.nightly)
+        for mode in MODES
+        for clients in CLIENTS
+    ],
+)
 def test_clients_read_what_they_read_before_and_what_they_push(released, mode, clients):
     names = CLIENTS[clients]
     is_apart, is_mixed = mode in {"optional", "required"}, mode == "ignored"

@@ -65,7 +65,7 @@ def calls_of(nodes, method):
 @pytest.mark.parametrize(
     ("seed", "workers"),
     [
-        (1, 0),
+        pytest.param(1, 0, marks=pytest.mark.nightly),
         (2, 2),
         *(pytest.param(n, n % 3, marks=pytest.mark.nightly) for n in range(3, 8)),
     ],
