@@ -272,8 +272,9 @@ def measure_with_noise(
     """Return the result of `measure` while the noisy tenant is active."""
     noise.prepare(workload)
     noisy = dataclasses.replace(target, tenant=noise.tenant)
+    forked = multiprocessing.get_context("fork")  # clients share the prepared body
     clients = [
-        multiprocessing.Process(
+        forked.Process(
             target=_make_noise, args=(noise, noisy, workload, number), daemon=True
         )
         for number in range(noise.clients)
