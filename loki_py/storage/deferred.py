@@ -63,7 +63,7 @@ class DeferredStore(ForwardingStore):
 
 
 class WaitedStore(ForwardingStore):
-    """An `ObjectStore` whose callers give up their turn during each request."""
+    """An `ObjectStore` that lets other jobs compute during a request; see `turns`."""
 
     def __init__(self, store: ObjectStore) -> None:
         self._store = store

@@ -1,6 +1,6 @@
 """Write a tenant's block files to the object store as packs and an index file.
 
-Blocking; runs on a pool thread. Owns only one temporary file per pack. It writes the
+Blocking; runs on a pool thread. Owns at most one temporary file per pack. It writes the
 pack, then the index, then the local flush record: after a crash in between, entries
 exist twice at worst, and reading drops duplicates. Packs and index file are stored
 under the day of the flush's newest entry, so finding them does not depend on the
