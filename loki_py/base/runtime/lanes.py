@@ -11,6 +11,7 @@ from contextlib import asynccontextmanager
 from functools import partial
 
 from loki_py.base.runtime.scheduler import POOL_NICENESS
+from loki_py.base.runtime.tasks import Turnstile
 from loki_py.base.system.linux import lower_thread_priority
 
 SMALL_JOBS_MAX = 16
@@ -33,6 +34,7 @@ class Lanes:
         self.running: list[str] = []
         self._name = name
         self._small, self._large = asyncio.Semaphore(SMALL_JOBS_MAX), asyncio.Lock()
+        self._turnstile = Turnstile()  # the event loop waits while a thread starts
         self._threads: ThreadPoolExecutor | None = None
 
     @asynccontextmanager
@@ -41,6 +43,7 @@ class Lanes:
         async with self._small if is_small(line_bytes) else self._large:
             self.running.append(tenant)
             try:
+                await self._turnstile.enter()
                 yield
             finally:
                 self.running.remove(tenant)

@@ -45,6 +45,9 @@ STEP_S_MIN, STEP_S_MAX = 0.002, 0.008
 """Such work also pauses after it has run for as long as its last pause, within these
 bounds. So it gets up to half of a busy event loop."""
 
+PUSH_ITERATIONS = 10
+"""A push needs about this many iterations of the event loop."""
+
 FAILURE_KEY = "task_failure"
 """The key of a `TaskFailure` in the context that an exception handler gets."""
 
@@ -265,8 +268,8 @@ async def stepwise[T](
 ) -> AsyncIterator[T]:
     """Yield the items, and let other tasks run after each `step_items` of them.
 
-    A step that has used up its time is followed by a real pause. A push needs about ten
-    iterations of the event loop, and would otherwise wait for a step in each of them.
+    A step that has used up its time is followed by a real pause. A push would otherwise
+    wait for a step in each of its PUSH_ITERATIONS.
     """
     left_s, resumed_s = STEP_S_MIN, time.monotonic()
     for count, item in enumerate(items):
@@ -279,6 +282,25 @@ async def stepwise[T](
             await asyncio.sleep(0)
         resumed_s = time.monotonic()
         yield item
+
+
+class Turnstile:
+    """Lets jobs that arrive together start one after the other, in order.
+
+    For example, the six panels of a dashboard each need 5 ms of the event loop. Without
+    a turnstile, they take one iteration of 30 ms. With it, pushes are served between
+    them. It waits for iterations and not for time, so an idle loop loses almost none.
+    """
+
+    def __init__(self) -> None:
+        self._lock = asyncio.Lock()
+
+    async def enter(self) -> None:
+        """Return when the caller may start."""
+        follows_another = self._lock.locked()
+        async with self._lock:
+            for _ in range(PUSH_ITERATIONS if follows_another else 1):
+                await asyncio.sleep(0)
 
 
 async def for_each[T](

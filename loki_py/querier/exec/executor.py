@@ -23,6 +23,7 @@ from loki_py.base.runtime.scheduler import (
     Job,
     LoopExecutor,
 )
+from loki_py.base.runtime.tasks import Turnstile
 from loki_py.base.system.resources import usable_cores
 from loki_py.querier.exec.division import Delegates
 from loki_py.querier.exec.leaf_run import Threads
@@ -65,6 +66,7 @@ class QueryExecutor:
         self._serving = _pool("served", LEAVES_MIN)
         self._callers = _pool("call", max(CALLS_MIN, self._runners_count))
         self._runners = _pool("querier", self._runners_count, SPARE_RUNNERS)
+        self._turnstile = Turnstile()
         self.slots = slots or FairSemaphore(
             concurrent_max * TENANTS_AT_ONCE,
             each_max=concurrent_max,
@@ -78,6 +80,7 @@ class QueryExecutor:
         Raises: LimitExceeded if too many queries of the tenant are queued.
         """
         async with self.slots.slot(tenant):
+            await self._turnstile.enter()
             with Job(tenant):
                 yield
 

@@ -108,7 +108,7 @@ class LeafRun:
         self._threads_count = threads.runners_count * self._division.processes_count
         self._evaluate = Evaluate(leaf, context, threads.admit_starved)
         self._batches: list[Batch] = []
-        self._started: set[Batch] = set()
+        self._started: dict[Batch, None] = {}  # ordered, so that a run repeats exactly
         self._held: dict[Batch, int] = {}
         self._to_cache: dict[bytes, list[object]] = {}
         self._rows_scanned = 0.0
@@ -274,7 +274,7 @@ class LeafRun:
         tasks = [task for task in batch.tasks if not task.is_done]
         if not _is_cheap(tasks) and (worker := self._division.delegate_of(tasks)):
             batch.running = worker.read(batch.tasks, batch.stats, batch.costs)
-            self._started.add(batch)
+            self._started[batch] = None
 
     def _fetch(self, batch: Batch, position: int, waiting: _Waiting) -> None:
         """Start the requests of a batch, if there is room for them."""
@@ -295,7 +295,7 @@ class LeafRun:
         with self.scan_bytes.counting(reads_rows=batch.step.reads_rows):
             reads.start()
         batch.is_fetching = True
-        self._started.add(batch)
+        self._started[batch] = None
 
     def _apply(self, batch: Batch, waiting: _Waiting) -> Future[Any] | None:
         """Apply the step here and return None, or let another thread start on it."""
@@ -322,7 +322,7 @@ class LeafRun:
 
     def _finish(self, batch: Batch, tasks: Tasks | None) -> None:
         """Replace a batch by those of the tasks that its step has made."""
-        self._started.discard(batch)
+        self._started.pop(batch, None)
         batch.running = None
         if tasks is None:  # a worker has failed
             return
@@ -343,7 +343,7 @@ class LeafRun:
         if not (is_spare and isinstance(error, DataUnreadable)):
             batch.error = error
             return
-        self._started.discard(batch)
+        self._started.pop(batch, None)
         if batch.is_fetching:
             self.costs.end(batch.step.name, 0)
         parts = ([task] for task in batch.tasks)

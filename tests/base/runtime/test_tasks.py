@@ -9,9 +9,11 @@ import pytest
 
 from loki_py.base.runtime import tasks
 from loki_py.base.runtime.tasks import (
+    PUSH_ITERATIONS,
     STEP_ITEMS_MAX,
     STEP_S_MAX,
     STEP_S_MIN,
+    Turnstile,
     end_task,
     for_each,
     stepwise,
@@ -135,3 +137,31 @@ async def test_step_lasts_as_long_as_the_pause_before_it(monkeypatch, others_s, 
 
     assert len(steps_s) > 10
     assert steps_s[1:-1] == pytest.approx([step_s] * (len(steps_s) - 2), abs=item_s)
+
+
+async def test_turnstile_lets_a_push_pass_between_jobs_that_arrive_together():
+    turnstile, events = Turnstile(), []
+
+    async def job(number):
+        await turnstile.enter()
+        events.append(number)
+
+    async def push():
+        for _ in range(PUSH_ITERATIONS):
+            await asyncio.sleep(0)
+        events.append("push")
+
+    await asyncio.gather(job(0), job(1), job(2), push())
+
+    assert events == [0, "push", 1, 2]
+
+
+async def test_job_that_is_cancelled_at_the_turnstile_blocks_no_other():
+    turnstile = Turnstile()
+    first, second, third = (asyncio.create_task(turnstile.enter()) for _ in range(3))
+    await first
+    second.cancel()
+
+    await asyncio.wait_for(third, 5)
+
+    assert second.cancelled()
