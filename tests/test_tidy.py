@@ -88,7 +88,7 @@ MAY_DO_IO = {
     "ingester.flush.audit", "ingester.flush.checks", "ingester.flush.eviction",
     "ingester.flush.flusher", "ingester.flush.handover", "ingester.flush.hot_tier",
     "ingester.flush.idle_streams", "ingester.flush.scheduler", "ingester.intake",
-    "ingester.losses",
+    "ingester.expected_files", "ingester.losses",
     "ingester.range_digests", "ingester.recovery", "ingester.scans", "ingester.service",
     "ingester.tails", "ingester.wal.log", "ingester.wal.replay",
     "ingester.wal.segment_file",

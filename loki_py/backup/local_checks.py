@@ -16,12 +16,16 @@ from loki_py.chunks.block.reader import BlockFile
 from loki_py.chunks.inspect import block_file_rows, is_damaged
 from loki_py.compaction.verify import Finding, repair_of
 from loki_py.errors import CorruptData, TruncatedData, Undecodable, UnknownVersion
-from loki_py.ingester.blocks.store import BLOCKS_SUFFIX, DAMAGED_SUFFIX
+from loki_py.ingester.blocks.store import (
+    BLOCKS_SUFFIX,
+    DAMAGED_SUFFIX,
+    ExpectedBlockFiles,
+)
 from loki_py.ingester.head.fragments import FIRST_NS, LAST_NS
-from loki_py.ingester.losses import is_accepted
+from loki_py.ingester.losses import COPY_BACK, is_accepted
 from loki_py.ingester.wal.replay import quarantined_copies
 from loki_py.ingester.wal.segment import decode, decode_header, iter_records_or_damage
-from loki_py.ingester.wal.segment_file import SEGMENT_SUFFIX
+from loki_py.ingester.wal.segment_file import SEGMENT_SUFFIX, ExpectedSegments
 from loki_py.scan.spec import Columns
 
 _RESTORE = (
@@ -36,6 +40,7 @@ _MOVE_AWAY = (
     "stop the store, copy the segment back from a backup, and move this file away; or "
     "go on without its entries with `loki-py accept-loss`"
 )
+_COPY_BACK = f"{COPY_BACK}. Or go on without them with `loki-py accept-loss`"
 
 
 def local_findings(wal: Path, blocks: Path) -> Iterator[Finding]:
@@ -49,6 +54,9 @@ def local_findings(wal: Path, blocks: Path) -> Iterator[Finding]:
             yield Finding(f"{path} was quarantined as damaged", _RESTORE_QUARANTINED)
     for path in filterfalse(is_accepted, quarantined_copies(wal)):
         yield Finding(f"{path} has unreadable bytes of the WAL", _MOVE_AWAY)
+    for expected in (ExpectedSegments(wal), ExpectedBlockFiles(blocks)):
+        for path in map(expected.path_of, expected.vanished()):
+            yield Finding(f"{path} has vanished with unflushed entries", _COPY_BACK)
 
 
 def _checked(path: Path, check: Callable[[pa.Buffer], None]) -> Iterator[Finding]:

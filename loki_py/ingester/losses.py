@@ -1,4 +1,4 @@
-"""The known losses of an ingester: damaged files, and folders that are not there.
+"""The known losses of an ingester: damaged or vanished files, and missing folders.
 
 A damaged file stays for the operator to examine. An empty file `<name>.accepted` beside
 it records that its loss was accepted. Thread-safe.
@@ -16,11 +16,16 @@ from loki_py.base.system.durable_files import write_durably
 from loki_py.base.system.file_errors import explained
 from loki_py.errors import CorruptData, DurabilityFailed
 from loki_py.ingester.blocks.store import DAMAGED_SUFFIX, open_file
+from loki_py.ingester.expected_files import ExpectedFiles
 from loki_py.model.losses import ANY_TIME, Loss, Span, warnings_about
 
 ACCEPTED_SUFFIX = ".accepted"
 
 _WAY_BACK = "stop the store, restore {} from a backup, and move {} away"
+COPY_BACK = (
+    "stop the store, copy it back, and start; a backup's copy of a segment lacks the "
+    "entries that came after the backup"
+)
 
 log = logger_of("ingester")
 
@@ -87,6 +92,23 @@ class LocalLosses:
         way_back = _WAY_BACK.format(original, path.name)
         losses = [Loss(path.name, cause, way_back, *each) for each in spans.items()]
         self.add(losses, partial(write_durably, _marker_of(path), []))
+
+    def add_vanished(
+        self, expected: ExpectedFiles, present: Sequence[str], now_ns: int
+    ) -> None:
+        """Add one loss for all vanished files of a kind, at a start. Blocking.
+
+        Args:
+            present: the files that are expected from now on.
+
+        Raises: OSError.
+        """
+        if vanished := expected.renew(present):
+            first = expected.path_of(vanished[0])
+            verb = f"and {len(vanished) - 1} more have" if vanished[1:] else "has"
+            cause, span = f"{first} {verb} vanished", self.pushed_before(now_ns)
+            loss = Loss(first.name, cause, COPY_BACK, span=span)
+            self.add([loss], partial(expected.discard, vanished))
 
     def accept(self, losses: Sequence[Loss]) -> None:
         """End losses that `known` has returned, unless they were found anew. Blocking.

@@ -61,7 +61,7 @@ from loki_py.ingester.scans import select
 from loki_py.ingester.tails import Tails
 from loki_py.ingester.wal.log import Log, LogSettings
 from loki_py.ingester.wal.replay import ReplayStats, quarantined_copies, replay
-from loki_py.ingester.wal.segment_file import Disk
+from loki_py.ingester.wal.segment_file import Disk, ExpectedSegments
 from loki_py.model.group_batch import GroupBatch, PushKind
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Conditions
@@ -283,7 +283,7 @@ class Ingester:
         found += [
             local.first_pushed_ns
             for local in self._blocks.files.values()
-            if not all(part.flushed for part in local.parts.values())
+            if not local.is_flushed
         ]
         return min(found, default=None)
 
@@ -593,8 +593,7 @@ class Ingester:
             self._clock.now_ns(),
         )
         self._cutter.open_replayed(replayed.run(replay(wal_folder, stats)))
-        for path in (*self._blocks.quarantined(), *quarantined_copies(wal_folder)):
-            self.losses.add_file(path)
+        self._find_losses()
         for tenant, table in self._state.tables.items():
             table.recovered_ns = self._clock.now_ns()
             self._state.appended_ns.setdefault(tenant, table.recovered_ns)
@@ -613,6 +612,16 @@ class Ingester:
                 quarantined_bytes=stats.quarantined_bytes,
             )
         return segment_max
+
+    def _find_losses(self) -> None:
+        """Add the damaged and the vanished files to the losses. Blocking."""
+        blocks, wal_folder = self._blocks, self._settings.wal_folder
+        for path in (*blocks.quarantined(), *quarantined_copies(wal_folder)):
+            self.losses.add_file(path)
+        now_ns, segments = self._clock.now_ns(), ExpectedSegments(wal_folder)
+        self.losses.add_vanished(segments, segments.with_records(), now_ns)
+        unflushed = [f.path.name for f in blocks.files.values() if not f.is_flushed]
+        self.losses.add_vanished(blocks.expected, unflushed, now_ns)
 
 
 def _ahead_ns_max_of(overrides: Overrides) -> int:

@@ -5,7 +5,7 @@ import shutil
 from simulation.administration import POLL_S, can_spare
 from simulation.model import Absence, DeleteRequest
 from simulation.nodes import ENDINGS, Node
-from simulation.operations import QUERY_RANGE, all_of, check_query
+from simulation.operations import QUERY_RANGE, all_of, check_query, push
 from simulation.platform.scheduler import SCHEDULER
 from simulation.recovery import heal, recover
 from simulation.steps import NODES, NotPossible, Violation, in_cluster, step
@@ -88,7 +88,12 @@ def mount_late(world, _rng, *, node, volume, how, seconds):
 
 
 @step(
-    0.7, share=0.3, is_exclusive=True, node=NODES, flushed=(0, 1), harm=("cut", "byte")
+    0.7,
+    share=0.3,
+    is_exclusive=True,
+    node=NODES,
+    flushed=(0, 1),
+    harm=("cut", "byte", "delete"),
 )
 def damage_block_file(world, rng, *, node, flushed, harm):
     """Damage a block file; that is a loss only if no pack or replica has its lines."""
@@ -103,6 +108,8 @@ def damage_block_file(world, rng, *, node, flushed, harm):
         data = bytearray((path := rng.choice(paths)).read_bytes())
         data[len(data) // 3] ^= 0xFF
         path.write_bytes(data[:-9] if harm == "cut" else data)
+        if harm == "delete":
+            path.unlink()
         chosen.disk.sync_all()
         world.reach("accident: a block file is damaged")
         if not flushed:
@@ -117,6 +124,29 @@ def damage_block_file(world, rng, *, node, flushed, harm):
     for path in chosen.data.glob("blocks/*.damaged*"):
         path.unlink()
     chosen.disk.sync_all()
+
+
+@step(0.5, share=0.3, is_exclusive=True, node=NODES, harm=("delete", "empty"))
+def lose_segment(world, rng, *, node, harm):
+    """Lose a WAL segment after a crash; that is a loss unless replicas have it."""
+    recover(world, rng)
+    chosen = world.serving(node, "ingester")
+    push(world, rng, node=chosen.number, tenant="small", lines=3)
+    with chosen.reserved():
+        take_down(world, chosen, "kill")
+        if not (paths := sorted(chosen.data.glob("wal/*.wal"))):
+            return
+        (path := rng.choice(paths)).write_bytes(b"")
+        if harm == "delete":
+            path.unlink()
+        chosen.disk.sync_all()
+        world.reach("accident: a segment is lost")
+        _note_damage(world)
+    heal(world)
+    for tenant in world.tenants.values():
+        world.disturb()
+        check_query(world, world.serving(node, "querier"), tenant, all_of(world))
+    recover(world, rng)
 
 
 def _note_damage(world: World) -> None:

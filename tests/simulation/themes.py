@@ -54,7 +54,7 @@ THEMES = {
             "flush", "compact", "lose_index_file", "lose_merged_pack",
             "put_foreign_object", "empty_overrides", "jump_clock", "limit_size",
             "restart_all", "crash", "lose_flush", "bucket_lies", "mistype_retention",
-            "lose_packs", "damage_block_file",
+            "lose_packs", "damage_block_file", "lose_segment",
         ),
         eager_share=0.5,
         thresholds=KEPT_PACKS,

@@ -6,7 +6,8 @@ Owns one folder:
     <ulid>.flushed             a tenant's entries of the files with these ids are in
                                these packs (docs/formats/flushed.md)
     *.damaged                  files that could not be read; see `damaged_files`
-    .journal/                  which block files came and went; see `storage.journal`
+    .journal/                  which block files came and went; see `storage.journal`.
+                               It also has the markers of `ingester.expected_files`
 
 A tenant's part of a file goes through three states: *unflushed*; *hot*, flushed but
 retained because reading it needs no decompression; *dropped*. Parts that were flushed
@@ -49,6 +50,7 @@ from loki_py.ingester.blocks.flush_records import (
     encode_record,
 )
 from loki_py.ingester.blocks.pack_copies import copy_path, remove_copies
+from loki_py.ingester.expected_files import ExpectedFiles
 from loki_py.ingester.head.stream_table import Refs
 from loki_py.storage import journal
 
@@ -112,6 +114,11 @@ class LocalFile:
         """When its first entry was pushed or replayed; 0 if an old file lacks that."""
         return created_ns_of(self.file.header.file_id)
 
+    @property
+    def is_flushed(self) -> bool:
+        """Whether all parts are flushed. Thread-safe."""
+        return all(part.flushed for part in list(self.parts.values()))
+
     def release_pages(self) -> None:
         """Release the mapped pages; the next read just maps them again."""
         self._map.release_pages()
@@ -128,12 +135,26 @@ class HotFlush(NamedTuple):
         return sum(local.parts[self.record.tenant].line_bytes for local in self.files)
 
 
+class ExpectedBlockFiles(ExpectedFiles):
+    """The block files that have unflushed entries."""
+
+    suffix = ".unflushed"
+
+    def path_of(self, name: str) -> Path:
+        return self.folder / name
+
+    def exists(self, name: str) -> bool:
+        """A quarantined file counts too, because it reports its own loss."""
+        return any(self.path_of(name + end).exists() for end in ("", DAMAGED_SUFFIX))
+
+
 class BlockStore:
     """Holds an ingester's open block files and flush records.
 
     Attributes:
         files: open files by generation, ascending.
         records: the records of the flushes that are still in the hot tier, by ULID.
+        expected: the markers of the unflushed files.
         on_damaged: called, on any thread, with a block file that was just quarantined.
     """
 
@@ -141,6 +162,7 @@ class BlockStore:
         self.files: dict[int, LocalFile] = {}
         self.records: dict[str, FlushRecord] = {}
         self.on_damaged: Callable[[Path], None] = lambda _: None
+        self.expected = ExpectedBlockFiles(folder)
         self._folder = folder
         # The generations of each flush's block files, keyed by the flush's ULID.
         self._generations: dict[str, Sequence[int]] = {}
@@ -172,6 +194,7 @@ class BlockStore:
                     self._quarantine(path, error)
                     continue
                 log.warning("damaged copy deleted", path=str(path), reason=str(error))
+                self.expected.discard([path.name])
                 with journal.removing(self._folder, [path.name]):
                     path.unlink()
                 sync_folder(self._folder)  # before its flush records go
@@ -292,6 +315,7 @@ class BlockStore:
         path = self._folder / f"{name}{BLOCKS_SUFFIX}"
         write_durably(path, buffers)
         journal.note_added(self._folder, path.name)
+        self.expected.add(path.name)
         return open_file(path)
 
     def write_record(self, record: FlushRecord) -> None:
@@ -434,7 +458,9 @@ class BlockStore:
         remove_copies(self._copies_folder, packs)
         self._dropped_packs -= packs
         unused = list(self._unused.values())
-        with journal.removing(self._folder, [local.path.name for local in unused]):
+        names = [local.path.name for local in unused]
+        self.expected.discard(names)
+        with journal.removing(self._folder, names):
             for local in unused:
                 if _was_replaced(local):
                     log.warning(
@@ -450,11 +476,7 @@ class BlockStore:
 
     def hot_files(self) -> list[LocalFile]:
         """Return the files that hold flushed parts only."""
-        return [
-            local
-            for local in list(self.files.values())
-            if all(part.flushed for part in list(local.parts.values()))
-        ]
+        return [local for local in list(self.files.values()) if local.is_flushed]
 
     def note_read(self, count: int) -> None:
         """Count bytes read through memory maps; past a limit, release their pages."""

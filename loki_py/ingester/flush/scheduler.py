@@ -7,7 +7,7 @@ flush that fails is repeated in the next round; its entries stay where they are.
 
 import asyncio
 from collections.abc import AsyncIterator, Collection, Iterable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from enum import Enum
 
 import msgspec
@@ -280,6 +280,9 @@ class FlushScheduler:
         self._hot_tier.note_flush(record)
         self._waiting_ns.pop(record.tenant, None)
         self.errors.pop(record.tenant, None)
+        if flushed := [local.path.name for local in files if local.is_flushed]:
+            with suppress(OSError):  # the deletion of the files tries again
+                await self._lanes.call(self._blocks.expected.discard, flushed)
 
     async def _try_flush(
         self,

@@ -41,8 +41,11 @@ from loki_py.ingester.wal.segment import (
 )
 from loki_py.ingester.wal.segment_file import (
     Disk,
+    ExpectedSegments,
     SegmentFile,
     delete_covered,
+    journal_name_of,
+    number_in,
     segment_numbers,
     segment_path,
 )
@@ -235,6 +238,8 @@ class Log:
         self._in_flight: list[_Append] = []
         self._thread = threading.Thread(target=self._run, name="wal", daemon=True)
         self._loop: asyncio.AbstractEventLoop | None = None
+        self._expected = ExpectedSegments(folder)
+        self._marking = threading.Lock()  # no segment is marked after its deletion
         self._appended: dict[int, SegmentRef] = {}  # since `rotate`; event loop only
         # One item for each rotation, and each time that `_queue` stops being empty.
         self._wakeups: SimpleQueue[None] = SimpleQueue()
@@ -266,7 +271,9 @@ class Log:
             number: segment_path(self._folder, number).stat().st_size
             for number in numbers
         }
-        self._header = self._new_header(max([segment_min, *(n + 1 for n in numbers)]))
+        # A vanished segment keeps its number, so that restoring it overwrites no other.
+        last = max([0, *numbers, *map(number_in, self._expected.names())])
+        self._header = self._new_header(max(segment_min, last + 1))
         self._thread.start()
 
     @property
@@ -378,7 +385,7 @@ class Log:
 
         Raises: OSError; the next call tries again.
         """
-        with self._lock:
+        with self._marking, self._lock:
             refs = sorted(self._released)
             # Segments with unwritten appends stay marked for the next call, because the
             # writer thread may not have created their files yet.
@@ -448,11 +455,21 @@ class Log:
         except DurabilityFailed as error:
             self._fail(header.number, items, error)
             return
+        if header.number not in self._bytes_by_segment:
+            self._expect(header)
         with self._lock:
             self._bytes_by_segment[header.number] = length
         self.stats.records += len(items)
         self.stats.bytes += sum(map(_BYTES_OF, items))
         self._settle(items, None)
+
+    def _expect(self, header: SegmentHeader) -> None:
+        """Mark a segment after its first write, unless a cut has overtaken that."""
+        with self._marking:
+            with self._lock:
+                is_cut = any(ref.number == header.number for ref in self._released)
+            if not is_cut:
+                self._expected.add(journal_name_of(header.number, header.seed))
 
     def _sync_or_close(self, *, close: bool) -> None:
         """Do the work that is due between groups: the periodic sync, or the close."""

@@ -32,7 +32,12 @@ from loki_py.ingester.wal.segment import (
     decode_header,
     iter_records_or_damage,
 )
-from loki_py.ingester.wal.segment_file import segment_numbers, segment_path
+from loki_py.ingester.wal.segment_file import (
+    ExpectedSegments,
+    number_in,
+    segment_numbers,
+    segment_path,
+)
 from loki_py.model.segment_refs import SegmentRef
 
 QUARANTINE_FOLDER = "quarantine"
@@ -82,13 +87,16 @@ def replay(folder: Path, stats: ReplayStats) -> Iterator[Replayed]:
         segment = _mapped(path)
         seed = _seed_of(segment)  # first, since a torn tail is truncated below
         yield from _records_of(path, segment, stats)
+        is_intact = stats.quarantined == quarantined
         if seed is None:
+            if not is_intact:  # the quarantine reports this loss
+                expected = ExpectedSegments(folder)
+                expected.discard(
+                    [n for n in expected.names() if number_in(n) == number]
+                )
             path.unlink()
         else:
-            size_bytes, is_intact = (
-                path.stat().st_size,
-                stats.quarantined == quarantined,
-            )
+            size_bytes = path.stat().st_size
             crc = None if is_intact else crc32c(segment.slice(0, size_bytes))
             yield SegmentRef(number, seed, size_bytes, crc)
 

@@ -6,7 +6,7 @@ handles failed writes.
 
 import contextlib
 import os
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -14,6 +14,7 @@ from loki_py.base.encoding.checksum import Buffer, crc32c
 from loki_py.base.system.folders import sync_folder
 from loki_py.base.system.linux import drop_cached, sync_data
 from loki_py.errors import CorruptData
+from loki_py.ingester.expected_files import ExpectedFiles
 from loki_py.ingester.wal.segment import (
     SEGMENT_HEADER_BYTES,
     SegmentHeader,
@@ -85,14 +86,54 @@ def journal_name_of(number: int, seed: int) -> str:
     return f"{number}-{seed}"
 
 
-def delete_covered(folder: Path, refs: Iterable[SegmentRef]) -> None:
+def number_in(journal_name: str) -> int:
+    return int(journal_name.partition("-")[0])
+
+
+class ExpectedSegments(ExpectedFiles):
+    """The segments that have records, until they are cut."""
+
+    suffix = ".uncut"
+
+    def path_of(self, name: str) -> Path:
+        return segment_path(self.folder, number_in(name))
+
+    def exists(self, name: str) -> bool:
+        return self._name_on_disk(number_in(name)) == name
+
+    def with_records(self) -> list[str]:
+        """Return the segments on disk that have more than a header.
+
+        Only those are surely durable: a process may have died before it synced another.
+        """
+        return [
+            name
+            for number in segment_numbers(self.folder)
+            if segment_path(self.folder, number).stat().st_size > SEGMENT_HEADER_BYTES
+            if (name := self._name_on_disk(number))
+        ]
+
+    def _name_on_disk(self, number: int) -> str | None:
+        try:
+            with segment_path(self.folder, number).open("rb") as file:
+                header = decode_header(file.read(SEGMENT_HEADER_BYTES))
+        except FileNotFoundError, CorruptData:
+            return None
+        return journal_name_of(number, header.seed)
+
+
+def delete_covered(folder: Path, refs: Collection[SegmentRef]) -> None:
     """Durably delete the segments for which `is_covered` is true; other files stay.
 
     Raises: OSError.
     """
+    expected = ExpectedSegments(folder)
+    names = {ref: journal_name_of(ref.number, ref.seed) for ref in refs}
     covered = [ref for ref in refs if is_covered(folder, ref)]
-    keys = [f"{journal_name_of(r.number, r.seed)}/{r.size_bytes}" for r in covered]
-    with journal.removing(folder, keys):
+    # The cut has also saved the entries of a segment that somebody deleted meanwhile.
+    gone = [ref for ref in refs if not expected.exists(names[ref])]
+    expected.discard([names[ref] for ref in (*covered, *gone)])
+    with journal.removing(folder, [f"{names[r]}/{r.size_bytes}" for r in covered]):
         for ref in covered:
             segment_path(folder, ref.number).unlink(missing_ok=True)
     if covered:
