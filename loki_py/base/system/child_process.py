@@ -1,31 +1,32 @@
-"""Child processes that answer pickled requests over pipes.
+"""Child processes that answer pickled requests.
 
-Each pair of pipes carries one call at a time, and has its own thread in the child. The
-first pair is the child's standard input and output; its arguments name the others.
+A *link* is a pair of sockets. It carries one call at a time, and has its own thread in
+the child, whose arguments are the links' descriptors. Arrays and buffers are sent out
+of band, so neither side copies them under the GIL.
 
-Arrays and buffers are sent out of band, so neither side copies them under the GIL:
-
-    message := count:u64le  size:u64le[count]  pickle  buffer*
-
-A child exits when its standard input closes, so it never outlives its parent for long.
+A child exits when a link closes, so it never outlives its parent for long.
 """
 
 import os
 import pickle
 import queue
 import signal
-import struct
+import socket
 import subprocess
 import sys
 import threading
 import traceback
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack, closing
-from typing import IO, Any, NamedTuple
+from contextlib import ExitStack, suppress
+from io import BufferedRWPair
+from typing import Any, NamedTuple
 
 from loki_py.errors import NotReady, Unavailable
 
-_SIZE = struct.Struct("<Q")
+type _Link = BufferedRWPair
+
+_STDERR = 2
+_LINK_ENDED = ConnectionError, EOFError, pickle.UnpicklingError
 _of_thread = threading.local()
 
 
@@ -39,54 +40,35 @@ class _Callback(NamedTuple):
     argument: object
 
 
-class _Pipes(NamedTuple):
-    reading: IO[bytes]
-    writing: IO[bytes]
-
-    def close(self) -> None:
-        self.reading.close()
-        self.writing.close()
-
-
 class _Child:
-    """A running process, and its numbered pairs of pipes that no call uses."""
+    """A running process, and its numbered links that no call uses."""
 
     def __init__(self, command: Sequence[str], calls_max: int) -> None:
-        self.idle = queue.PriorityQueue[tuple[int, _Pipes]]()
-        with ExitStack() as theirs, ExitStack() as ours:
-            more = [_connected(ours, theirs) for _ in range(calls_max - 1)]
-            fds = [end.fileno() for _, far in more for end in far]
-            self.process = process = subprocess.Popen(  # noqa: S603  # our own program
-                [*command, *map(str, fds)],
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                bufsize=0,
-                pass_fds=fds,
+        self.idle = queue.PriorityQueue[tuple[int, _Link]]()
+        with ExitStack() as sockets:  # each of ours stays open until its link closes
+            descriptors = []
+            for number in range(calls_max):
+                ours, theirs = map(sockets.enter_context, socket.socketpair())
+                self.idle.put((number, ours.makefile("rwb")))
+                descriptors.append(theirs.fileno())
+            self.process = subprocess.Popen(  # noqa: S603  # our own program
+                [*command, *map(str, descriptors)],
+                stdin=subprocess.DEVNULL,
+                stdout=_STDERR,
+                pass_fds=descriptors,
             )
-            ours.pop_all()
-        assert process.stdin is not None
-        assert process.stdout is not None
-        first = _Pipes(process.stdout, process.stdin)
-        for each in enumerate([first, *(near for near, _ in more)]):
-            self.idle.put(each)
 
     def kill(self) -> None:
-        """End the process. Running calls fail, and close their own pipes."""
+        """End the process. Running calls fail, and close their own links."""
         self.process.kill()
         self.process.wait()
-        for _, pipes in self.idle.queue.copy():
-            pipes.close()
+        for _, link in self.idle.queue.copy():
+            _close(link)
 
 
-def _connected(ours: ExitStack, theirs: ExitStack) -> tuple[_Pipes, _Pipes]:
-    """Return both ends of a new pair of pipes; each stack gets one end to close."""
-    (our_reading, their_writing), (their_reading, our_writing) = os.pipe(), os.pipe()
-    near, far = _opened(our_reading, our_writing), _opened(their_reading, their_writing)
-    return ours.enter_context(closing(near)), theirs.enter_context(closing(far))
-
-
-def _opened(reading: int, writing: int) -> _Pipes:
-    return _Pipes(os.fdopen(reading, "rb", 0), os.fdopen(writing, "wb", 0))
+def _close(link: _Link) -> None:
+    with suppress(OSError):  # it may have bytes that nobody will read
+        link.close()
 
 
 class ChildProcess:
@@ -120,20 +102,20 @@ class ChildProcess:
         Raises: what the handler raised; ChildLost; NotReady after `close`.
         """
         child, first = self._running()
-        _, pipes = taken = first or child.idle.get()
+        _, link = taken = first or child.idle.get()
         try:
             if first:
-                _write(pipes.writing, self._settings)
-            _write(pipes.writing, request)
-            while isinstance(response := _read(pipes.reading), _Callback):
-                _write(pipes.writing, _outcome_of(callback, response.argument))
-        except OSError, EOFError, ValueError:  # ValueError: pipes closed by `stop`
+                _write(link, self._settings)
+            _write(link, request)
+            while isinstance(response := _read(link), _Callback):
+                _write(link, _outcome_of(callback, response.argument))
+        except (*_LINK_ENDED, OSError, ValueError):  # the last two: closed by `stop`
             child.kill()
             raise ChildLost(f"the process {self._command[-1]} ended") from None
         finally:
             child.idle.put(taken)
             if child.process.returncode is not None:
-                pipes.close()
+                _close(link)
         if isinstance(response, Exception):
             raise response
         return response
@@ -150,8 +132,8 @@ class ChildProcess:
         self._is_closed = True
         self.stop()
 
-    def _running(self) -> tuple[_Child, tuple[int, _Pipes] | None]:
-        """Return the process; if it was just started, also take its first pipes."""
+    def _running(self) -> tuple[_Child, tuple[int, _Link] | None]:
+        """Return the process; if it was just started, also take its first link."""
         with self._lock:
             if self._is_closed:
                 raise NotReady("the server is stopping")
@@ -164,32 +146,33 @@ class ChildProcess:
 
 
 def serve(handler_of: Callable[[Any], Callable[[Any], object]]) -> None:
-    """The child's side: respond to requests until standard input ends.
+    """The child's side: respond to requests until a link closes.
 
     Args:
         handler_of: gets the parent's settings, and returns the request handler.
     """
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is meant for the parent
-    first = _opened(os.dup(sys.stdin.fileno()), os.dup(sys.stdout.fileno()))
-    os.dup2(sys.stderr.fileno(), sys.stdout.fileno())  # keep prints out of the pipe
+    first, *others = (
+        socket.socket(fileno=int(descriptor)).makefile("rwb")
+        for descriptor in sys.argv[1:]
+    )
     try:
-        handle = handler_of(_read(first.reading))
-    except EOFError:  # the parent has ended
+        handle = handler_of(_read(first))
+    except _LINK_ENDED:
         os._exit(0)
-    fds = [*map(int, sys.argv[1:])]
-    for pipes in map(_opened, fds[::2], fds[1::2], strict=True):
-        threading.Thread(target=_respond, args=(pipes, handle), daemon=True).start()
+    for link in others:
+        threading.Thread(target=_respond, args=(link, handle), daemon=True).start()
     _respond(first, handle)
 
 
-def _respond(pipes: _Pipes, handle: Callable[[Any], object]) -> None:
-    """Handle the requests of one pair of pipes; end the process if that fails."""
-    _of_thread.pipes = pipes
+def _respond(link: _Link, handle: Callable[[Any], object]) -> None:
+    """Handle the requests of one link; end the process if that fails."""
+    _of_thread.link = link
     try:
         while True:
             # Use no variables, so that request and response are freed before waiting.
-            _write(pipes.writing, _outcome_of(handle, _read(pipes.reading)))
-    except EOFError, BrokenPipeError:  # the parent has ended
+            _write(link, _outcome_of(handle, _read(link)))
+    except _LINK_ENDED:
         os._exit(0)
     except BaseException:  # noqa: BLE001  # otherwise the call would wait for ever
         traceback.print_exc()
@@ -198,8 +181,8 @@ def _respond(pipes: _Pipes, handle: Callable[[Any], object]) -> None:
 
 def call_back(argument: object) -> None:
     """Run the `callback` of the current call in the parent; raise what it raises."""
-    _write(_of_thread.pipes.writing, _Callback(argument))
-    if isinstance(reply := _read(_of_thread.pipes.reading), Exception):
+    _write(_of_thread.link, _Callback(argument))
+    if isinstance(reply := _read(_of_thread.link), Exception):
         raise reply
 
 
@@ -211,34 +194,23 @@ def _outcome_of(handle: Callable[[Any], object], request: object) -> object:
         return error.with_traceback(None)
 
 
-def _write(pipe: IO[bytes], value: object) -> None:
+def _write(link: _Link, value: object) -> None:
+    """Send the sizes of a value's parts, and then the parts: its pickle and buffers."""
     buffers: list[pickle.PickleBuffer] = []
     data = pickle.dumps(value, protocol=5, buffer_callback=buffers.append)
     parts = [memoryview(data), *(buffer.raw() for buffer in buffers)]
-    head = b"".join(map(_SIZE.pack, (len(parts), *map(len, parts))))
-    for part in (memoryview(head), *parts):
-        left = part
-        while left:
-            left = left[pipe.write(left) :]
+    pickle.dump([len(part) for part in parts], link)
+    link.writelines(parts)
+    link.flush()
 
 
-def _read(pipe: IO[bytes]) -> object:
-    """Return the next message. Raises: EOFError."""
-    [count] = _SIZE.unpack(_read_exactly(pipe, _SIZE.size))
-    sizes = struct.unpack(f"<{count}Q", _read_exactly(pipe, _SIZE.size * count))
-    data, *buffers = [_read_exactly(pipe, size) for size in sizes]
-    return pickle.loads(data, buffers=buffers)  # noqa: S301  # from our own process
-
-
-def _read_exactly(pipe: IO[bytes], size: int) -> memoryview:
+def _read(link: _Link) -> object:
+    """Return the next value. Raises: one of _LINK_ENDED."""
     import numpy as np  # noqa: PLC0415  # a child first configures its allocators
 
+    sizes = pickle.load(link)  # noqa: S301  # from our own process
     # Use `np.empty`: a bytearray would be zeroed first, while holding the GIL.
-    buffer = np.empty(size, np.uint8).data
-    left = buffer
-    while left:
-        count = pipe.readinto(left)  # type: ignore[attr-defined]
-        if not count:
-            raise EOFError
-        left = left[count:]
-    return buffer
+    parts = [np.empty(size, np.uint8).data for size in sizes]
+    if sum(map(link.readinto, parts)) < sum(sizes):
+        raise EOFError
+    return pickle.loads(parts[0], buffers=parts[1:])  # noqa: S301

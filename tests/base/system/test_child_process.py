@@ -37,7 +37,7 @@ def test_calls_run_at_once_and_each_gets_its_own_response(child_process):
         assert [*threads.map(call, range(6))] == [*range(100, 106)]
 
 
-def test_ended_process_fails_all_calls_and_leaves_no_pipe_open(child_process):
+def test_ended_process_fails_all_calls_and_leaves_no_link_open(child_process):
     files_before = open_files()
     all_running = threading.Barrier(2, action=child_process.stop)
 
