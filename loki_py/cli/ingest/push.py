@@ -35,6 +35,7 @@ from loki_py.cli.times import parse_timestamp
 from loki_py.client.bodies import JSON_HEADERS, PUSH, encode_push, key_of
 from loki_py.client.connection import Connections, RequestFailed
 from loki_py.errors import ValidationFailed
+from loki_py.importing.archives import is_tar, is_zip
 from loki_py.importing.notes import Notes
 from loki_py.importing.options import Unreadable
 from loki_py.importing.unpacking import unpacked
@@ -303,7 +304,11 @@ def lines_of_input(path: Path | None, encoding: str = "") -> Iterator[list[bytes
 
 def _unpacked(chunks: Iterator[bytes], name: object) -> Iterator[bytes]:
     try:
-        yield from unpacked(chunks, Notes())
+        content = unpacked(chunks, Notes())
+        head = next(content, b"")
+        if is_zip(head) or is_tar(head):
+            raise Unreadable("it is an archive; `loki-py import files` reads those")
+        yield from chain([head], content)
     except Unreadable as error:
         raise Unreadable(f"{name}: {error}") from None
 

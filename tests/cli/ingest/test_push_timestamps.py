@@ -1,10 +1,13 @@
 """`loki-py push`: a distinct timestamp for each line, and batch size limits."""
 
 import re
+import shutil
+from pathlib import Path
 
 import pytest
 
-from loki_py.cli.ingest.push import BatchSize, LineClock, cut
+from loki_py.cli.ingest.push import BatchSize, LineClock, cut, lines_of_input
+from loki_py.importing.options import Unreadable
 
 NOW_NS = 1_767_225_600_000_000_000
 
@@ -83,3 +86,13 @@ def test_format_without_a_year_reads_february_29_in_a_leap_year():
 
 def test_line_gets_the_current_time_if_the_capture_group_is_unmatched():
     assert LineClock(re.compile(r"^(\d+)?")).stamp(["x"], now_ns=NOW_NS) == [NOW_NS]
+
+
+@pytest.mark.parametrize("kind", ["zip", "tar", "gztar"])
+def test_archive_is_refused_with_the_command_that_reads_it(tmp_path, kind):
+    (tmp_path / "logs").mkdir()
+    (tmp_path / "logs/app.log").write_text("a line\n")
+    archive = shutil.make_archive(tmp_path / "saved", kind, tmp_path / "logs")
+
+    with pytest.raises(Unreadable, match="an archive; `loki-py import files`"):
+        next(lines_of_input(Path(archive)))
