@@ -86,6 +86,7 @@ def kubernetes(tmp_path):
     (tmp_path / "users").write_text(f"{ADMIN},admin,1,system:masters\n")
     program, tls = require("kube-apiserver"), ssl.create_default_context()
     tls.load_verify_locations(authority.file)
+    tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
     with contextlib.ExitStack() as stack:
         etcd.start()
         stack.callback(etcd.stop)

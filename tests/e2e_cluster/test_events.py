@@ -47,12 +47,13 @@ def new_cluster(tmp_path, servers):
     minio, memcached = servers
     with contextlib.ExitStack() as stack:
 
-        def make(name="cluster", *, is_quick=False, etcd=None, **settings):
+        def make(name="cluster", *, is_quick=False, etcd=None, s3=True, **settings):
             (tmp_path / name).mkdir()
             cache = "chunk_store_config.chunk_cache_config.memcached_client.addresses"
             cluster = Cluster(tmp_path / name, **{cache: memcached.address}, **settings)
-            cluster.settings |= minio.settings(minio.new_bucket())
-            del cluster.settings["common.storage.filesystem.chunks_directory"]
+            if s3:
+                cluster.settings |= minio.settings(minio.new_bucket())
+                del cluster.settings["common.storage.filesystem.chunks_directory"]
             for key in () if is_quick else QUICK:
                 del cluster.settings[key]
             cluster.etcd = etcd or cluster.etcd
@@ -566,7 +567,8 @@ def test_disk_lost_during_an_upgrade_is_repaired_and_no_request_fails(
 def test_upgrade_that_skips_a_release_halts_until_all_have_stopped(
     new_cluster, tmp_path, release, reason
 ):
-    cluster, old = new_cluster(is_quick=True), prefix_of(release, tmp_path)
+    # These releases cannot use S3 on this Python.
+    cluster, old = new_cluster(is_quick=True, s3=False), prefix_of(release, tmp_path)
     first, *others = nodes = [Node(cluster, name, {"target": "all"}) for name in "abc"]
     for node in nodes:
         node.prefix, cluster.nodes[node.name] = old, node
