@@ -34,6 +34,7 @@ from loki_py.config.ruler_schema import (
     AlertmanagerConfig,
     PrometheusSection,
     RemoteWriteClientConfig,
+    with_alertmanager,
     with_overrides,
 )
 from loki_py.config.sections import (
@@ -414,7 +415,9 @@ _EMPTY: Mapping[str, Any] = {
 
 
 def _over(base: Any, own: Any) -> Any:
-    if isinstance(own, ShardStreams | AlertmanagerConfig):
+    if isinstance(own, AlertmanagerConfig):
+        return with_alertmanager(base, own)
+    if isinstance(own, ShardStreams):
         return with_overrides(base, own)
     return {**base, **own} if isinstance(own, Mapping) else own
 

@@ -368,3 +368,13 @@ def with_overrides[SectionT: Section](base: SectionT, own: SectionT) -> SectionT
         if isinstance(value, Section) and getattr(base, name) is not None:
             changes[name] = with_overrides(getattr(base, name), value)
     return base.model_copy(update=changes)
+
+
+def with_alertmanager(
+    base: AlertmanagerConfig, own: AlertmanagerConfig
+) -> AlertmanagerConfig:
+    """Like `with_overrides`, but credentials never go to another Alertmanager."""
+    if own.alertmanager_url not in {"", base.alertmanager_url}:
+        anonymous = AlertmanagerClientConfig.model_construct()
+        base = base.model_copy(update={"alertmanager_client": anonymous})
+    return with_overrides(base, own)

@@ -19,7 +19,11 @@ from loki_py.base.runtime.tasks import backoff_s, end_task, supervise
 from loki_py.base.time_units import NS_PER_MS
 from loki_py.client.connection import RequestFailed
 from loki_py.config.limits import Limits
-from loki_py.config.ruler_schema import AlertmanagerConfig, RulerConfig, with_overrides
+from loki_py.config.ruler_schema import (
+    AlertmanagerConfig,
+    RulerConfig,
+    with_alertmanager,
+)
 from loki_py.errors import ConfigInvalid
 from loki_py.logql.parser import parse
 from loki_py.logql.printer import print_expr
@@ -144,7 +148,7 @@ _log = logger_of("ruler")
 
 def alertmanager_of(config: RulerConfig, limits: Limits) -> AlertmanagerConfig:
     """Return where the alerts of a tenant are sent; the tenant's overrides win."""
-    return with_overrides(config, limits.rules_alertmanager)
+    return with_alertmanager(config, limits.rules_alertmanager)
 
 
 class Notifier:

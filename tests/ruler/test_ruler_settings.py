@@ -33,7 +33,6 @@ def test_tenant_overrides_are_merged_key_by_key(ruler):
     limits = Limits.from_mapping(
         {
             "ruler_alertmanager_config": {
-                "alertmanager_url": "http://b:9093",
                 "alertmanager_client": {"basic_auth_username": "other"},
             },
             "ruler_remote_write_config": {
@@ -46,7 +45,7 @@ def test_tenant_overrides_are_merged_key_by_key(ruler):
     alertmanager = alertmanager_of(ruler, limits)
     clients = remote_write_of(ruler, limits)
 
-    assert alertmanager.alertmanager_url == "http://b:9093"
+    assert alertmanager.alertmanager_url == "http://a:9093"
     assert alertmanager.alertmanager_client.basic_auth_username == "other"
     password = alertmanager.alertmanager_client.basic_auth_password
     assert password.get_secret_value() == "p"
@@ -54,6 +53,29 @@ def test_tenant_overrides_are_merged_key_by_key(ruler):
     assert clients["main"].headers == {"C": "d"}
     assert clients["main"].queue_config.samples_max == 7
     assert clients["more"].url == "http://more"
+
+
+@pytest.mark.parametrize(("host", "user"), [("a", "u"), ("b", "")])
+def test_credentials_of_the_ruler_go_only_to_its_alertmanager(ruler, host, user):
+    own = {"ruler_alertmanager_config": {"alertmanager_url": f"http://{host}:9093"}}
+
+    client = alertmanager_of(ruler, Limits.from_mapping(own)).alertmanager_client
+
+    assert client.basic_auth_username == user
+    assert bool(client.basic_auth_password.get_secret_value()) == bool(user)
+
+
+def test_credentials_in_the_default_limits_go_to_no_other_alertmanager(ruler):
+    shared = {"alertmanager_client": {"credentials": "secret"}}
+    defaults = Limits.from_mapping({"ruler_alertmanager_config": shared})
+    own = {"ruler_alertmanager_config": {"alertmanager_url": "http://b:9093"}}
+
+    of_all = alertmanager_of(ruler, defaults).alertmanager_client
+    limits = Limits.from_mapping(own, base=defaults)
+    of_tenant = alertmanager_of(ruler, limits).alertmanager_client
+
+    assert of_all.credentials.get_secret_value() == "secret"
+    assert of_tenant.credentials.get_secret_value() == ""
 
 
 def test_remote_write_can_be_disabled(ruler):
