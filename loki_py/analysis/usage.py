@@ -180,10 +180,8 @@ def _stored_by_service(
     if not chunks.packs:
         return {}
     names, service = StreamTable(chunks.streams).groups_by_stream(_SERVICE)
-    sums, parts = (
-        np.zeros((len(names), 4)),
-        _parts_within(chunks.totals, start_ns, end_ns),
-    )
+    sums = np.zeros((len(names), 4))
+    parts = _parts_within(chunks.totals, start_ns, end_ns)
     for at, pack in enumerate(chunks.packs):
         checkpoint()
         stream, numbers = chunks.chunks_of(at)
@@ -198,16 +196,21 @@ def _stored_by_service(
 
 def _services(chunks: ChunkSelection, volumes: Volumes, scan: Scan) -> list[Share]:
     stored = _stored_by_service(chunks, scan.start_ns, scan.end_ns)
-    shares = {name: Share(name, 0, 0, own[0], own[3]) for name, own in stored.items()}
+    shares = {
+        name: Share(name, stored_bytes=stored_bytes, growth_bytes=growth_bytes)
+        for name, (stored_bytes, _, _, growth_bytes) in stored.items()
+    }
     if len(volumes.stream):
         names, service = StreamTable(volumes.streams).groups_by_stream(_SERVICE)
         sums = np.zeros((len(names), 2), np.int64)
         columns = np.stack([volumes.entries, volumes.size_bytes], axis=1)
         np.add.at(sums, service[volumes.stream], columns)
-        for name, own in zip(map(_name_of, names), sums.tolist(), strict=True):
-            if own[0]:
+        totals = zip(map(_name_of, names), sums.tolist(), strict=True)
+        for name, (lines, line_bytes) in totals:
+            if lines:
                 share = shares.setdefault(name, Share(name))
-                share.lines, share.line_bytes = own
+                share.lines = lines
+                share.line_bytes = line_bytes
     return _busiest_first([*shares.values()])
 
 

@@ -130,12 +130,14 @@ class Overlaps:
         cls, sources: Sequence[tuple[str, Sequence[LabelSet], StreamRuns]]
     ) -> Overlaps | None:
         """Return where runs overlap; each source is a family, its streams and runs."""
-        numbers = StreamNumbers((streams, runs.stream) for _, streams, runs in sources)
-        keys = [numbers.of(streams, runs.stream) for _, streams, runs in sources]
-        family = _numbered([name for name, _, _ in sources]).repeat([*map(len, keys)])
-        joined = StreamRuns.joined([runs for _, _, runs in sources])
-        found = _shared(np.concatenate(keys), family, joined.min_ns, joined.max_ns)
-        return cls(found, numbers) if len(found.key) else None
+        families = [family for family, _, _ in sources]
+        used_streams = [(streams, runs.stream) for _, streams, runs in sources]
+        numbers = StreamNumbers(used_streams)
+        keys = [numbers.of(streams, used) for streams, used in used_streams]
+        family_of_run = _numbered(families).repeat([len(key) for key in keys])
+        runs = StreamRuns.joined([runs for _, _, runs in sources])
+        shared = _shared(np.concatenate(keys), family_of_run, runs.min_ns, runs.max_ns)
+        return cls(shared, numbers) if len(shared.key) else None
 
     def touched(self, streams: Sequence[LabelSet], runs: StreamRuns) -> _Mask:
         """Return which runs may have an entry that another origin has too."""

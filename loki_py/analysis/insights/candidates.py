@@ -182,15 +182,16 @@ class ChangeFinder:
                 bool(scores.counts.weight[feature].max() == 1),
             )
 
-    def _scopes(self, found: list[Change]) -> Iterator[_Scope]:
+    def _scopes(self, changes: list[Change]) -> Iterator[_Scope]:
         errors = Condition(DETECTED_LEVEL, "=~", ERROR_LEVELS)
         is_error = true_in(self._features.lines["is_error"])
         yield _Scope("errors", (errors,), is_error, np.ones_like(is_error))
-        eligible = {each.conditions: each.eligible for each in self._features.outliers}
-        jumps = [each for each in found if each.category == "jump"]
+        outliers = self._features.outliers
+        eligible_rows = {outlier.conditions: outlier.eligible for outlier in outliers}
+        jumps = [change for change in changes if change.category == "jump"]
         for jump in jumps[:NUMERIC_SCOPES_MAX]:
-            masks = map(self._mask, (jump.rows, eligible[jump.conditions]))
-            yield _Scope("jump", jump.conditions, *masks)
+            is_eligible = self._mask(eligible_rows[jump.conditions])
+            yield _Scope("jump", jump.conditions, self._mask(jump.rows), is_eligible)
 
     def _grown_within(self, scope: _Scope) -> Iterator[Change]:
         counts = self._evidence.counts(scope.mask)

@@ -166,14 +166,18 @@ class Grouping:
 
     def _finding_of(self, group: _Group) -> Finding:
         """Name a group after its likeliest cause, which gets its top score."""
-        rivals = [each for each in group.same if each.tier == group.same[0].tier]
+        best_tier = group.same[0].tier
+        rivals = [change for change in group.same if change.tier == best_tier]
         cause = self._cause_among(rivals)
-        related = sorted(
-            (c for c in (*group.same, *group.parts, *group.wider) if c is not cause),
-            key=lambda each: (self._telling[each], not self._is_unseen(each)),
+        related = [
+            change
+            for change in (*group.same, *group.parts, *group.wider)
+            if change is not cause and not _repeats(change, cause)
+        ]
+        related.sort(
+            key=lambda other: (self._telling[other], not self._is_unseen(other))
         )
-        related = [each for each in related if not _repeats(each, cause)]
-        score = max(each.score for each in rivals)
+        score = max(rival.score for rival in rivals)
         return Finding(replace(cause, score=score), related, group.mask)
 
     def _cause_among(self, same: list[Change]) -> Change:

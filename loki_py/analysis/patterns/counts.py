@@ -114,12 +114,14 @@ type _Partial = _Counted | _Thinned | None
 
 
 def _joined(parts: Sequence[_Counted]) -> tuple[pl.DataFrame, pl.DataFrame]:
-    texts, tables, *_ = zip(*parts, strict=True)
-    messages = pl.DataFrame(pa.concat_tables(texts))
+    """Return all messages and all counts; a message's `id` is now its text's hash."""
+    messages = pl.DataFrame(pa.concat_tables(part.messages for part in parts))
     messages = messages.with_columns(id=pl.col("text").hash()).select(*_MESSAGE)
-    lines = pl.DataFrame(pa.concat_tables(tables)).fill_null("")
-    first = starts_of([*map(len, texts)]).repeat([*map(len, tables)])
-    ids = messages["id"].gather(lines["id"].to_numpy() + first)
+    lines = pl.DataFrame(pa.concat_tables(part.lines for part in parts)).fill_null("")
+    # After a part with five messages, position 2 of the next part is position 7.
+    part_starts = starts_of([len(part.messages) for part in parts])
+    offsets = part_starts.repeat([len(part.lines) for part in parts])
+    ids = messages["id"].gather(lines["id"].to_numpy() + offsets)
     return messages, lines.with_columns(ids)
 
 

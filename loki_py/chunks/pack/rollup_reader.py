@@ -104,18 +104,29 @@ def _intervals_for(packs: Sequence[PackChunks], query: RollupQuery) -> list[int 
     """
     low, high = _bounds_by_pack(packs)
     scanned = np.stack([low, high]).clip(packs[0].start_ns, packs[0].end_ns - 1)
-    found: list[int | None] = [None] * len(packs)
+    chosen: list[int | None] = [None] * len(packs)
     for interval_ns, share in ((HOUR_NS, 1), (MINUTE_NS, 0.5)):
-        first, last = slots_of(scanned, interval_ns)
-        count = min(int((last - first).max()) + 1, SAMPLED_SLOTS)
-        slots = first + (last - first) * np.arange(count)[:, None] // max(count - 1, 1)
-        times = (t.clip(low, high).ravel() for t in bounds_of(slots | 1, interval_ns))
-        fitting = _fit(next(times), next(times), packs[0], query).reshape(slots.shape)
-        for at in np.flatnonzero(fitting.mean(axis=0) >= share).tolist():
-            found[at] = found[at] or interval_ns
-        if all(found):
+        slots = _sampled_slots(*slots_of(scanned, interval_ns))
+        # An odd slot is all of an interval but its first instant; see `slots_of`.
+        first_ns, last_ns = bounds_of(slots | 1, interval_ns)
+        min_ns, max_ns = first_ns.clip(low, high), last_ns.clip(low, high)
+        fits = _fit(min_ns.ravel(), max_ns.ravel(), packs[0], query)
+        fitting_share = fits.reshape(slots.shape).mean(axis=0)
+        for at in np.flatnonzero(fitting_share >= share).tolist():
+            chosen[at] = chosen[at] or interval_ns
+        if all(chosen):
             break
-    return found
+    return chosen
+
+
+def _sampled_slots(first: Rows, last: Rows) -> Rows:
+    """Return a column of evenly spaced slots for each pack, from its first to its last.
+
+    For example, three samples of the slots 10 to 20 are 10, 15 and 20.
+    """
+    count = min(int((last - first).max()) + 1, SAMPLED_SLOTS)
+    steps = np.arange(count)[:, None]
+    return first + (last - first) * steps // max(count - 1, 1)
 
 
 def _bounds_by_pack(packs: Sequence[PackChunks]) -> Rows:

@@ -45,16 +45,22 @@ def _summed(
     """Add up `sums` by run, time slot and kind (the values of ROLLUP_NAMES).
 
     Also returns a mask of the resulting rollups that are the first of their run.
+
+    A *span* is the adjacent rows of one run and slot. For example, rows of one run with
+    the slots [1, 1, 1, 3] and the kinds [0, 2, 0, 0] are two spans, and give three
+    rollups: the kinds 0 and 2 of slot 1, and the kind 0 of slot 3.
     """
-    is_first = starts_run.copy()
-    is_first[1:] |= slot[1:] != slot[:-1]
-    kinds = int(kind.max()) + 1
-    keys, group = dense_ids((np.cumsum(is_first) - 1) * kinds + kind)
-    span, kind = np.divmod(keys, kinds)
-    source = np.flatnonzero(is_first)[span]
-    begins = np.diff(span, prepend=-1) > 0
-    totals = [np.bincount(group, each).astype(np.int64) for each in sums]
-    return _Groups(begins, slot[source], kind, totals), begins & starts_run[source]
+    starts_span = starts_run.copy()
+    starts_span[1:] |= slot[1:] != slot[:-1]
+    span_of_row = np.cumsum(starts_span) - 1
+    kinds_count = int(kind.max()) + 1
+    keys, rollup_of_row = dense_ids(span_of_row * kinds_count + kind)
+    span, rollup_kind = np.divmod(keys, kinds_count)
+    first_row = np.flatnonzero(starts_span)[span]
+    is_first = np.diff(span, prepend=-1) > 0
+    totals = [np.bincount(rollup_of_row, column).astype(np.int64) for column in sums]
+    groups = _Groups(is_first, slot[first_row], rollup_kind, totals)
+    return groups, is_first & starts_run[first_row]
 
 
 @dataclass(slots=True)

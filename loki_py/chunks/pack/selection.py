@@ -257,10 +257,16 @@ def intersected(
 
     Returns four arrays with one element per overlap: the interval's index in the first
     list, its index in the second list, the overlap's start, and the overlap's length.
+
+    For example, [0, 10) overlaps [2, 4) and [8, 12). The result is [0, 0], [0, 1],
+    [2, 8] and [2, 2].
     """
-    first = other_ends.searchsorted(starts, side="right")
-    counts = other_starts.searchsorted(ends) - first
-    own = np.repeat(np.arange(len(starts)), counts)
-    other = np.arange(len(own)) + np.repeat(first - np.cumsum(counts) + counts, counts)
-    start = np.maximum(starts[own], other_starts[other])
-    return own, other, start, np.minimum(ends[own], other_ends[other]) - start
+    first_other = other_ends.searchsorted(starts, side="right")
+    counts = other_starts.searchsorted(ends) - first_other
+    index = np.repeat(np.arange(len(starts)), counts)
+    # The overlaps of one interval are with `counts` adjacent ones, from `first_other`.
+    first_overlap = np.cumsum(counts) - counts
+    other = np.arange(len(index)) + np.repeat(first_other - first_overlap, counts)
+    start = np.maximum(starts[index], other_starts[other])
+    end = np.minimum(ends[index], other_ends[other])
+    return index, other, start, end - start

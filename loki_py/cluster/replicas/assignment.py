@@ -9,7 +9,6 @@ Pure.
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from itertools import starmap
 
 import numpy as np
 import numpy.typing as npt
@@ -134,12 +133,12 @@ def assigned(
 
 def _numbers_of(replicas: Sequence[Replica]) -> list[_Ints]:
     """Number the streams of each replica, so that equal streams get the same number."""
-    first = replicas[0].streams
-    own = np.arange(len(first))
-    if all(tuple(each.streams) == tuple(first) for each in replicas):
-        return [own] * len(replicas)
-    wanted = [(each.streams, np.arange(len(each.streams))) for each in replicas]
-    return [*starmap(StreamNumbers(wanted).of, wanted)]
+    first = tuple(replicas[0].streams)
+    if all(tuple(replica.streams) == first for replica in replicas):
+        return [np.arange(len(first))] * len(replicas)
+    used = [(replica.streams, np.arange(len(replica.streams))) for replica in replicas]
+    numbers = StreamNumbers(used)
+    return [numbers.of(streams, positions) for streams, positions in used]
 
 
 def _are_equal(

@@ -266,13 +266,14 @@ def _shared_columns(
     groups: Sequence[OtlpResource | OtlpScope], index: Rows
 ) -> Iterator[tuple[str, Strings]]:
     """Yield a column per metadata name, in which row i is from `groups[index[i]]`."""
-    given = [dict(each.metadata) for each in groups]
-    rows = pa.array(index) if len(given) > 1 else None
-    for name in dict.fromkeys(name for each in given for name in each):
-        if rows is None:
-            yield name, pa.repeat(pa.scalar(given[0][name], _TEXT), len(index))
+    by_group = [dict(group.metadata) for group in groups]
+    group_of_row = pa.array(index) if len(groups) > 1 else None
+    for name in dict.fromkeys(name for metadata in by_group for name in metadata):
+        values = [metadata.get(name) for metadata in by_group]
+        if group_of_row is None:
+            yield name, pa.repeat(pa.scalar(values[0], _TEXT), len(index))
         else:
-            yield name, pa.array([each.get(name) for each in given], _TEXT).take(rows)
+            yield name, pa.array(values, _TEXT).take(group_of_row)
 
 
 def _streams(

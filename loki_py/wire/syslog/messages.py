@@ -15,6 +15,7 @@ line.
 
 from collections.abc import Iterable
 from datetime import UTC, datetime
+from itertools import batched
 from typing import NamedTuple
 
 import numpy as np
@@ -70,20 +71,27 @@ def messages_of(frames: Frames, now_ns: int, zone_names: Iterable[str]) -> Messa
     codes = np.frombuffer(data, np.uint8)
     pairs_max = sum(int(np.count_nonzero(codes == mark)) for mark in b"=]")
     # Further lines repeat their header, and an empty element is shorter than its value.
-    repeated = (spans[:, 4] - spans[:, 3]).sum(where=spans[:, 3] != spans[:, 0])
-    text = Output(np.uint8, len(data) + int(repeated) + pairs_max)
+    start, first_start, first_end = spans[:, 0], spans[:, 3], spans[:, 4]
+    repeated_bytes = (first_end - first_start).sum(where=first_start != start)
+    text = Output(np.uint8, len(data) + int(repeated_bytes) + pairs_max)
     byte = Output(np.uint8, rows)
     by_row, by_pair = Output(np.int64, rows + 1), Output(np.int64, pairs_max + 1)
     names = Output(np.uint8, len(data) + pairs_max * _NAME_EXTRA_BYTES)
-    (pairs,), priority, zone, time_ns, pair_row, *texts = run(
+    (pairs,), priority, zone, time_ns, pair_row, *columns = run(
         "parse_syslog",
         *(data, spans, rows, *calendar),
         *(Output(np.uint32, 1), byte, byte, by_row, by_pair),
         *(names, by_pair, text, by_pair, *(text, by_row) * _FIELDS),
     )
-    counts = int(pairs), int(pairs), *[rows] * _FIELDS
-    name, value, *fields = map(
-        copied_texts, texts[::2], texts[1::2], counts, strict=True
+    # Each column of texts is two outputs: its bytes, and their offsets.
+    name_bytes, name_offsets, value_bytes, value_offsets, *columns = columns
+    parameters = (
+        pair_row[:pairs].copy(),
+        copied_texts(name_bytes, name_offsets, int(pairs)),
+        copied_texts(value_bytes, value_offsets, int(pairs)),
     )
-    numbers = priority.copy(), zone.copy(), time_ns[:rows].copy()
-    return Messages(*numbers, (pair_row[:pairs].copy(), name, value), *fields)
+    fields = batched(columns, 2, strict=True)
+    texts = (copied_texts(content, offsets, rows) for content, offsets in fields)
+    return Messages(
+        priority.copy(), zone.copy(), time_ns[:rows].copy(), parameters, *texts
+    )
