@@ -56,8 +56,8 @@ async def test_accepted_loss_stays_accepted(tmp_path, ended_after, pattern):
     next(tmp_path.glob(pattern)).unlink()
 
     async with rig.ingester() as ingester:
-        assert len(losses := ingester.losses.known()) == 1
-        ingester.losses.accept(losses)
+        [loss] = ingester.losses.known()
+        ingester.losses.accept([loss])
 
     assert (await losses_at_start(rig), findings_in(tmp_path)) == ([], [])
 

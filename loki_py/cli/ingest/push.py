@@ -304,13 +304,17 @@ def lines_of_input(path: Path | None, encoding: str = "") -> Iterator[list[bytes
 
 def _unpacked(chunks: Iterator[bytes], name: object) -> Iterator[bytes]:
     try:
-        content = unpacked(chunks, Notes())
-        head = next(content, b"")
-        if is_zip(head) or is_tar(head):
-            raise Unreadable("it is an archive; `loki-py import files` reads those")
-        yield from chain([head], content)
+        yield from _without_archive(unpacked(chunks, Notes()))
     except Unreadable as error:
         raise Unreadable(f"{name}: {error}") from None
+
+
+def _without_archive(chunks: Iterator[bytes]) -> Iterator[bytes]:
+    """Return the same chunks. Raises: Unreadable if they are a zip or tar archive."""
+    head = next(chunks, b"")
+    if is_zip(head) or is_tar(head):
+        raise Unreadable("it is an archive; `loki-py import files` reads those")
+    return chain([head], chunks)
 
 
 def _piped(file: BinaryIO) -> Iterator[bytes]:
