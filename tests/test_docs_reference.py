@@ -67,6 +67,12 @@ def test_every_setting_is_documented_with_its_default_and_meaning():
         expected.append((f"`{key}`", f"`{shown(value)}`"))
 
     rows = rows_of("reference/configuration.md")
+    shared = r"`common\.storage\.(?=(azure|gcs)\.(?!container_name|bucket_name))"
+    rows += [
+        [re.sub(shared, "`feeder.", key), *cells]
+        for key, *cells in rows
+        if re.match(shared, key)
+    ]
 
     assert sorted(tuple(row[:2]) for row in rows) == sorted(expected)
     assert all(len(row) == 3 and row[2].endswith((".", ").")) for row in rows)
@@ -118,6 +124,10 @@ def test_every_route_is_documented_with_its_parameters_and_scope(described):
         r"^### ", (DOCS / "reference/api.md").read_text(), flags=re.MULTILINE
     )
     common = parameter_table(parts[0])
+    by_anchor = {
+        re.sub(r"[^\w\- ]", "", part.partition("\n")[0].lower()).replace(" ", "-"): part
+        for part in parts[1:]
+    }
     for part in parts[1:]:
         path = part.partition("\n")[0].split()[-1]
         operations = [*described[path].values()]
@@ -130,12 +140,14 @@ def test_every_route_is_documented_with_its_parameters_and_scope(described):
         is_push = operation["summary"] in {"Push", "Lines"}
         scope = "write" if is_push else access
 
-        listed = part.partition("(#common-parameters): ")[2].partition(".\n")[0]
+        link = re.search(r"\[Same parameters\]\(#(.+?)\)", part)
+        text = by_anchor[link[1]] if link else part
+        listed = text.partition("(#common-parameters): ")[2].partition(".\n")[0]
         rows = {cell: common[cell] for cell in re.split(r",\s", listed) if cell}
-        rows |= parameter_table(part)
+        rows |= parameter_table(text)
         documented = [(cell.split("`")[1], text) for cell, text in rows.items()]
         assert sorted(documented) == sorted(expected.items()), path
-        assert re.search(rf"Needs (the scope `{scope}`|{scope})\.", part), path
+        assert re.search(rf"(Scope: `{scope}`|Needs {scope})\.", part), path
 
 
 def names_in(text):

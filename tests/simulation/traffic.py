@@ -1,7 +1,7 @@
 """Count the calls of a healthy cluster of any size, and its traffic with etcd.
 
 Also count the requests of an idle store to its bucket.
-docs/operate/scaling.md compares these counts with its model.
+docs/internals/scaling.md compares these counts with its model.
 """
 
 import json
