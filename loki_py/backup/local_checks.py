@@ -40,7 +40,7 @@ _MOVE_AWAY = (
     "stop the store, copy the segment back from a backup, and move this file away; or "
     "go on without its entries with `loki-py accept-loss`"
 )
-_COPY_BACK = f"{COPY_BACK}. Or go on without them with `loki-py accept-loss`"
+_COPY_BACK = f"{COPY_BACK}; or go on without its entries with `loki-py accept-loss`"
 
 
 def local_findings(wal: Path, blocks: Path) -> Iterator[Finding]:
@@ -56,7 +56,8 @@ def local_findings(wal: Path, blocks: Path) -> Iterator[Finding]:
         yield Finding(f"{path} has unreadable bytes of the WAL", _MOVE_AWAY)
     for expected in (ExpectedSegments(wal), ExpectedBlockFiles(blocks)):
         for path in map(expected.path_of, expected.vanished()):
-            yield Finding(f"{path} has vanished with unflushed entries", _COPY_BACK)
+            if not any(_checked(path, check_segment)):  # else it is reported above
+                yield Finding(f"{path} has vanished with unflushed entries", _COPY_BACK)
 
 
 def _checked(path: Path, check: Callable[[pa.Buffer], None]) -> Iterator[Finding]:

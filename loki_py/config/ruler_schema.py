@@ -97,6 +97,10 @@ class AlertmanagerConfig(Section):
         AlertmanagerClientConfig.model_construct()
     )
 
+    @property
+    def alertmanager_urls(self) -> list[str]:
+        return [*filter(None, map(str.strip, self.alertmanager_url.split(",")))]
+
 
 class PrometheusSection(Section):
     """A section in Prometheus' format; the keys in `without_effect` are ignored."""
@@ -374,7 +378,7 @@ def with_alertmanager(
     base: AlertmanagerConfig, own: AlertmanagerConfig
 ) -> AlertmanagerConfig:
     """Like `with_overrides`, but credentials never go to another Alertmanager."""
-    if own.alertmanager_url not in {"", base.alertmanager_url}:
+    if not {*own.alertmanager_urls} <= {*base.alertmanager_urls}:
         anonymous = AlertmanagerClientConfig.model_construct()
         base = base.model_copy(update={"alertmanager_client": anonymous})
     return with_overrides(base, own)

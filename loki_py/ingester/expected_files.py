@@ -5,6 +5,7 @@ out (docs/formats/store-marks.md). A marker is made after its file is durable, a
 durably deleted before it. So a marker without its file is a loss. Blocking.
 """
 
+import re
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
@@ -12,6 +13,7 @@ from pathlib import Path
 from typing import ClassVar
 
 from loki_py.base.runtime.logs import logger_of
+from loki_py.base.system.file_errors import DISK_FULL_ERRNOS
 from loki_py.base.system.folders import sync_folder
 from loki_py.storage import journal
 
@@ -26,6 +28,7 @@ class ExpectedFiles(ABC):
     """
 
     folder: Path
+    name_pattern: ClassVar[str]
     suffix: ClassVar[str]
 
     @abstractmethod
@@ -36,12 +39,12 @@ class ExpectedFiles(ABC):
 
     def names(self) -> set[str]:
         markers = (self.folder / journal.FOLDER).glob(f"*{self.suffix}")
-        return {marker.stem for marker in markers}
+        return {m.stem for m in markers if re.fullmatch(self.name_pattern, m.stem)}
 
     def add(self, name: str) -> None:
         """Expect a durable file.
 
-        The marker is not synced, because each start makes it again.
+        The marker is not synced. After a power cut, the next start makes it again.
         """
         try:
             self._marker_of(name).touch()
@@ -50,10 +53,15 @@ class ExpectedFiles(ABC):
 
     def discard(self, names: Collection[str]) -> None:
         """Durably stop expecting files, so that they may be deleted."""
-        if names and (self.folder / journal.FOLDER).is_dir():
-            for name in names:
-                self._marker_of(name).unlink(missing_ok=True)
+        if not (names and (self.folder / journal.FOLDER).is_dir()):
+            return
+        for name in names:
+            self._marker_of(name).unlink(missing_ok=True)
+        try:
             sync_folder(self.folder / journal.FOLDER)
+        except OSError as error:
+            if error.errno not in DISK_FULL_ERRNOS:  # the deletion must free the disk
+                raise
 
     def vanished(self) -> list[str]:
         """Return the expected files that are gone. The ingester may be running."""
@@ -61,7 +69,8 @@ class ExpectedFiles(ABC):
         if gone:
             # The journal also has the removals by a release that knows no markers.
             records = journal.records_in(self.folder / journal.FOLDER)
-            gone -= {key.partition("/")[0] for key, is_added in records if not is_added}
+            last = {key.partition("/")[0]: is_added for key, is_added in records}
+            gone -= {name for name, is_added in last.items() if not is_added}
         return sorted(gone & self.names())
 
     def renew(self, names: Iterable[str]) -> list[str]:

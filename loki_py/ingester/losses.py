@@ -22,10 +22,7 @@ from loki_py.model.losses import ANY_TIME, Loss, Span, warnings_about
 ACCEPTED_SUFFIX = ".accepted"
 
 _WAY_BACK = "stop the store, restore {} from a backup, and move {} away"
-COPY_BACK = (
-    "stop the store, copy it back, and start; a backup's copy of a segment lacks the "
-    "entries that came after the backup"
-)
+COPY_BACK = "stop the store, copy it back, and start"
 
 log = logger_of("ingester")
 

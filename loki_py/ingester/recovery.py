@@ -16,7 +16,12 @@ from loki_py.ingester.head.generation import Generation, IngesterState
 from loki_py.ingester.head.stream_slots import NO_SLOT, Slots, grown
 from loki_py.ingester.wal.old_records import EntriesRecord, SeriesRecord
 from loki_py.ingester.wal.replay import Replayed
-from loki_py.ingester.wal.segment_file import delete_covered, is_covered
+from loki_py.ingester.wal.segment_file import (
+    ExpectedSegments,
+    delete_covered,
+    is_covered,
+    journal_name_of,
+)
 from loki_py.model.batch import EntryBatch
 from loki_py.model.group_batch import GroupBatch
 from loki_py.model.segment_refs import SegmentRef
@@ -35,11 +40,15 @@ def delete_cut_segments(wal_folder: Path, files: Iterable[LocalFile]) -> None:
     """Delete the WAL segments that an intact block file lists, to skip their replay.
 
     Such segments exist only after a crash right after a cut, or in a backup.
-    Raises: OSError.
+    One that has vanished since its cut is no loss. Raises: OSError.
     """
+    vanished = ExpectedSegments(wal_folder).vanished()
     for local in files:
         refs = [
-            ref for ref in local.file.header.segments if is_covered(wal_folder, ref)
+            ref
+            for ref in local.file.header.segments
+            if is_covered(wal_folder, ref)
+            or journal_name_of(ref.number, ref.seed) in vanished
         ]
         if refs and local.file.is_intact():
             delete_covered(wal_folder, refs)

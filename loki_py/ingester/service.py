@@ -392,6 +392,7 @@ class Ingester:
         await self._flushes.stop()
         if self.flush_on_stop:
             await self._flushes.flush_all()
+        await self._flushes.flush_vanished()
         await self._hot_tier.stop()
         await self._wal.stop()
 

@@ -248,9 +248,7 @@ class Alertmanagers:
         SRV records are cached for `refresh_ns`. If a lookup fails, the last known URLs
         are returned.
         """
-        urls = [
-            url for each in config.alertmanager_url.split(",") if (url := each.strip())
-        ]
+        urls = config.alertmanager_urls
         if not config.enable_alertmanager_discovery:
             return urls
         found: list[str] = []

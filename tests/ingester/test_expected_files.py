@@ -1,6 +1,7 @@
 """A start reports a vanished WAL segment or block file, if it had unflushed entries."""
 
 import asyncio
+import errno
 import shutil
 import threading
 
@@ -11,6 +12,7 @@ from fakes.rigs.restarts import crashed_after, push, stopped_after, stored_lines
 from fakes.waiting import eventually
 
 from loki_py.backup.local_checks import local_findings
+from loki_py.ingester import expected_files
 from loki_py.ingester.wal.segment_file import Disk, ExpectedSegments
 from loki_py.storage import journal
 
@@ -98,6 +100,7 @@ async def test_quarantined_segment_is_reported_only_once(tmp_path):
     await crashed_after(rig, "lost")
     [path] = tmp_path.glob("wal/*.wal")
     path.write_bytes(b"?" * path.stat().st_size)
+    assert len(findings_in(tmp_path)) == 1
 
     [loss_id] = await losses_at_start(rig)
 
@@ -159,3 +162,63 @@ async def test_segment_whose_first_write_a_cut_overtakes_is_not_marked(tmp_path)
         await pushing
 
         assert ExpectedSegments(tmp_path / "wal").names() == set()
+
+
+async def test_block_file_that_is_deleted_while_the_store_runs_is_flushed(tmp_path):
+    rig = IngesterRig(tmp_path)
+    await stopped_after(rig, "still mapped")
+    async with rig.ingester():
+        next(tmp_path.glob("blocks/*.blocks")).unlink()
+
+    assert await losses_at_start(rig) == []
+    assert await stored_lines(rig) == {"still mapped"}
+
+
+async def test_file_that_was_removed_and_restored_is_expected_again(tmp_path):
+    rig = IngesterRig(tmp_path)
+    await stopped_after(rig, "restored")
+    [path] = tmp_path.glob("blocks/*.blocks")
+    with journal.removing(path.parent, [path.name]):
+        pass
+    await stopped_after(rig)
+
+    path.unlink()
+
+    assert await losses_at_start(rig) == [path.name]
+
+
+@KINDS
+async def test_marker_that_outlasts_a_cut_or_flush_is_no_loss(
+    tmp_path, ended_after, pattern
+):
+    rig = IngesterRig(tmp_path)
+    await ended_after(rig, "safe")
+    [path] = tmp_path.glob(pattern)
+    saved = shutil.copytree(path.parent / journal.FOLDER, tmp_path / "saved")
+    assert await stored_lines(rig) == {"safe"}
+    shutil.rmtree(path.parent / journal.FOLDER)
+    saved.rename(path.parent / journal.FOLDER)
+
+    path.unlink(missing_ok=True)
+
+    assert await losses_at_start(rig) == []
+
+
+async def test_full_disk_does_not_keep_a_cut_segment(tmp_path, monkeypatch):
+    def refuse(_):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(expected_files, "sync_folder", refuse)
+
+    await stopped_after(IngesterRig(tmp_path), "cut")
+
+    assert [*tmp_path.glob("wal/*.wal")] == []
+
+
+async def test_foreign_file_among_the_markers_is_ignored(tmp_path):
+    rig = IngesterRig(tmp_path)
+    await stopped_after(rig, "kept")
+    (tmp_path / "wal/.journal/._7-1234.uncut").touch()
+    (tmp_path / "blocks/.journal/._1-A.blocks.unflushed").touch()
+
+    assert await losses_at_start(rig) == []

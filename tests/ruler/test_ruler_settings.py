@@ -65,6 +65,15 @@ def test_credentials_of_the_ruler_go_only_to_its_alertmanager(ruler, host, user)
     assert bool(client.basic_auth_password.get_secret_value()) == bool(user)
 
 
+def test_tenant_that_uses_one_of_the_rulers_alertmanagers_keeps_the_credentials(ruler):
+    both = ruler.model_copy(update={"alertmanager_url": "http://a, http://b"})
+    own = {"ruler_alertmanager_config": {"alertmanager_url": "http://b"}}
+
+    client = alertmanager_of(both, Limits.from_mapping(own)).alertmanager_client
+
+    assert client.basic_auth_username == "u"
+
+
 def test_credentials_in_the_default_limits_go_to_no_other_alertmanager(ruler):
     shared = {"alertmanager_client": {"credentials": "secret"}}
     defaults = Limits.from_mapping({"ruler_alertmanager_config": shared})

@@ -34,7 +34,8 @@ class Lanes:
         self.running: list[str] = []
         self._name = name
         self._small, self._large = asyncio.Semaphore(SMALL_JOBS_MAX), asyncio.Lock()
-        self._turnstile = Turnstile()  # the event loop waits while a thread starts
+        # Starting a thread blocks the event loop, so jobs take turns for that.
+        self._turnstile = Turnstile()
         self._threads: ThreadPoolExecutor | None = None
 
     @asynccontextmanager

@@ -21,7 +21,7 @@ from collections.abc import (
     Sequence,
 )
 from concurrent.futures import Future
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any, ClassVar, NamedTuple
 
 from loki_py.base.runtime.tracebacks import drop_tracebacks
@@ -47,6 +47,9 @@ bounds. So it gets up to half of a busy event loop."""
 
 PUSH_ITERATIONS = 10
 """A push needs about this many iterations of the event loop."""
+
+TURNSTILE_S_MAX = 0.1
+"""A job waits at most this long for its start, or a busy loop would start too few."""
 
 FAILURE_KEY = "task_failure"
 """The key of a `TaskFailure` in the context that an exception handler gets."""
@@ -298,9 +301,10 @@ class Turnstile:
     async def enter(self) -> None:
         """Return when the caller may start."""
         follows_another = self._lock.locked()
-        async with self._lock:
-            for _ in range(PUSH_ITERATIONS if follows_another else 1):
-                await asyncio.sleep(0)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(TURNSTILE_S_MAX), self._lock:
+                for _ in range(PUSH_ITERATIONS if follows_another else 1):
+                    await asyncio.sleep(0)
 
 
 async def for_each[T](

@@ -26,7 +26,7 @@ from loki_py.errors import NotReady, Unavailable
 type _Link = BufferedRWPair
 
 _STDERR = 2
-_LINK_ENDED = ConnectionError, EOFError, pickle.UnpicklingError
+_LINK_ENDED = ConnectionError, EOFError
 _of_thread = threading.local()
 
 
@@ -109,7 +109,7 @@ class ChildProcess:
             _write(link, request)
             while isinstance(response := _read(link), _Callback):
                 _write(link, _outcome_of(callback, response.argument))
-        except (*_LINK_ENDED, OSError, ValueError):  # the last two: closed by `stop`
+        except OSError, EOFError, ValueError:  # ValueError: closed by `stop`
             child.kill()
             raise ChildLost(f"the process {self._command[-1]} ended") from None
         finally:
@@ -157,9 +157,10 @@ def serve(handler_of: Callable[[Any], Callable[[Any], object]]) -> None:
         for descriptor in sys.argv[1:]
     )
     try:
-        handle = handler_of(_read(first))
+        settings = _read(first)
     except _LINK_ENDED:
         os._exit(0)
+    handle = handler_of(settings)
     for link in others:
         threading.Thread(target=_respond, args=(link, handle), daemon=True).start()
     _respond(first, handle)
@@ -208,7 +209,10 @@ def _read(link: _Link) -> object:
     """Return the next value. Raises: one of _LINK_ENDED."""
     import numpy as np  # noqa: PLC0415  # a child first configures its allocators
 
-    sizes = pickle.load(link)  # noqa: S301  # from our own process
+    try:
+        sizes = pickle.load(link)  # noqa: S301  # from our own process
+    except pickle.UnpicklingError:  # the list is cut off
+        raise EOFError from None
     # Use `np.empty`: a bytearray would be zeroed first, while holding the GIL.
     parts = [np.empty(size, np.uint8).data for size in sizes]
     if sum(map(link.readinto, parts)) < sum(sizes):

@@ -8,6 +8,8 @@ from pathlib import Path
 
 from loki_py.base.system.image import image_folders
 
+DISK_FULL_ERRNOS = frozenset({errno.ENOSPC, errno.EDQUOT})
+
 
 def described(error: Exception) -> str:
     """Return an error's message. That of a file begins with the file's name."""

@@ -138,6 +138,7 @@ class HotFlush(NamedTuple):
 class ExpectedBlockFiles(ExpectedFiles):
     """The block files that have unflushed entries."""
 
+    name_pattern = r"\d[\w-]*\.blocks"
     suffix = ".unflushed"
 
     def path_of(self, name: str) -> Path:
@@ -185,6 +186,9 @@ class BlockStore:
         for leftover in self._folder.glob(f"*{TEMPORARY_SUFFIX}"):
             leftover.unlink()
         self._read_records()
+        # A crash may have come between a flush record and the removal of its markers.
+        marked = map(self.expected.path_of, sorted(self.expected.names()))
+        self.expected.discard([path.name for path in marked if self._is_flushed(path)])
         last = 0
         for path in sorted(self._folder.glob(f"*{BLOCKS_SUFFIX}")):
             try:
@@ -194,7 +198,6 @@ class BlockStore:
                     self._quarantine(path, error)
                     continue
                 log.warning("damaged copy deleted", path=str(path), reason=str(error))
-                self.expected.discard([path.name])
                 with journal.removing(self._folder, [path.name]):
                     path.unlink()
                 sync_folder(self._folder)  # before its flush records go
@@ -211,7 +214,7 @@ class BlockStore:
         return sorted(self._folder.glob(f"*{BLOCKS_SUFFIX}{DAMAGED_SUFFIX}"))
 
     def _is_flushed(self, path: Path) -> bool:
-        """Return whether flush records name an unreadable file for all its tenants."""
+        """Return whether flush records name a file for all its tenants."""
         file_id = path.stem.partition("-")[2]
         counts = {
             record.tenant: record.tenants_counts[record.files.index(file_id)]
@@ -378,6 +381,11 @@ class BlockStore:
     def unflushed(self, tenant: str) -> list[LocalFile]:
         """Return the files with unflushed entries of the tenant, oldest first."""
         return [file for file, part in self.parts_of(tenant) if not part.flushed]
+
+    def vanished(self) -> list[LocalFile]:
+        """Return the unflushed files that were deleted, but are still mapped."""
+        unflushed = (local for local in self.files.values() if not local.is_flushed)
+        return [local for local in unflushed if not local.path.exists()]
 
     def parts_of(self, tenant: str) -> Iterator[tuple[LocalFile, TenantPart]]:
         """Yield the files that hold a part of the tenant, oldest first."""

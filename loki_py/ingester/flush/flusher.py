@@ -12,7 +12,6 @@ slices that are small enough to sort in memory. A slice is either several adjace
 streams or a time span of one large stream.
 """
 
-import errno
 import io
 import shutil
 import threading
@@ -29,6 +28,7 @@ from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.base.runtime.clock import Clock, SystemClock, new_ulid
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.turns import taking, waiting
+from loki_py.base.system.file_errors import DISK_FULL_ERRNOS
 from loki_py.chunks.block.parts import BlockPart
 from loki_py.chunks.pack.column_choice import names_by_priority
 from loki_py.chunks.pack.order import pack_order_of
@@ -108,7 +108,6 @@ FREE_BYTES_MIN = 4 * PACK_BYTES_MIN
 IN_MEMORY_BYTES_MAX = 1 << 20
 """Up to this size of its entries, a flush saves the cost of a temporary file."""
 
-_DISK_FULL_ERRNOS = frozenset({errno.ENOSPC, errno.EDQUOT})
 
 _log = logger_of("ingester")
 
@@ -520,7 +519,7 @@ class Flusher:
             with self._open_pack(path) as sink:
                 return merge.write(sink, self._instance_id, pack_bytes_max(free_bytes))
         except OSError as error:
-            if error.errno not in _DISK_FULL_ERRNOS:
+            if error.errno not in DISK_FULL_ERRNOS:
                 raise
             _log.warning(
                 "flush continues in memory", reason=str(error), free_bytes=free_bytes

@@ -161,10 +161,18 @@ class FlushScheduler:
 
     async def flush_due(self) -> None:
         """Flush the tenants that are due; failed flushes are counted and repeated."""
+        await self.flush_vanished()
         tenants = _unflushed_tenants(self._blocks.files.values())
         self.errors = {t: self.errors[t] for t in self.errors if t in tenants}
         await for_each(self._flush_if_due, tenants)
         await self._enforce_limits()
+
+    async def flush_vanished(self) -> None:
+        """Save the entries of deleted block files, which would end with the process."""
+        if files := self._blocks.vanished():
+            log.error("flushing a deleted block file", path=str(files[0].path))
+            with suppress(Unavailable):  # counted and logged by `_try_flush`
+                await self.flush_files(files)
 
     async def _flush_if_due(self, tenant: str) -> None:
         """Flush a tenant if it is due; a failure does not affect other tenants."""

@@ -93,6 +93,7 @@ def number_in(journal_name: str) -> int:
 class ExpectedSegments(ExpectedFiles):
     """The segments that have records, until they are cut."""
 
+    name_pattern = r"\d+-\d+"
     suffix = ".uncut"
 
     def path_of(self, name: str) -> Path:

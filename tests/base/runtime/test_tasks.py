@@ -139,7 +139,8 @@ async def test_step_lasts_as_long_as_the_pause_before_it(monkeypatch, others_s, 
     assert steps_s[1:-1] == pytest.approx([step_s] * (len(steps_s) - 2), abs=item_s)
 
 
-async def test_turnstile_lets_a_push_pass_between_jobs_that_arrive_together():
+async def test_turnstile_lets_a_push_pass_between_jobs(monkeypatch):
+    monkeypatch.setattr(tasks, "TURNSTILE_S_MAX", 60)
     turnstile, events = Turnstile(), []
 
     async def job(number):
@@ -156,7 +157,8 @@ async def test_turnstile_lets_a_push_pass_between_jobs_that_arrive_together():
     assert events == [0, "push", 1, 2]
 
 
-async def test_job_that_is_cancelled_at_the_turnstile_blocks_no_other():
+async def test_job_that_is_cancelled_at_the_turnstile_blocks_no_other(monkeypatch):
+    monkeypatch.setattr(tasks, "TURNSTILE_S_MAX", 60)
     turnstile = Turnstile()
     first, second, third = (asyncio.create_task(turnstile.enter()) for _ in range(3))
     await first
@@ -165,3 +167,14 @@ async def test_job_that_is_cancelled_at_the_turnstile_blocks_no_other():
     await asyncio.wait_for(third, 5)
 
     assert second.cancelled()
+
+
+async def test_turnstile_starts_all_jobs_once_their_time_is_over(monkeypatch):
+    monkeypatch.setattr(tasks, "TURNSTILE_S_MAX", 0)
+    turnstile = Turnstile()
+    jobs = [asyncio.create_task(turnstile.enter()) for _ in range(100)]
+
+    for _ in range(PUSH_ITERATIONS):
+        await asyncio.sleep(0)
+
+    assert [job.result() for job in jobs] == [None] * 100
