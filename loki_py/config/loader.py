@@ -231,20 +231,20 @@ Mode = Literal["", "diff", "defaults"]
 
 def print_config(config: Config, *, mode: Mode = "") -> str:
     """Return as YAML all settings, the defaults, or only the non-default settings."""
-    values = _shown(Config() if mode == "defaults" else config)
+    values = printable(Config() if mode == "defaults" else config)
     if mode == "diff":
-        values = _difference(values, _shown(Config()))
+        values = _difference(values, printable(Config()))
     return yaml.safe_dump(values, sort_keys=False, allow_unicode=True)
 
 
-def _shown(value: Any) -> Any:
+def printable(value: Any) -> Any:
     """Return a value without passwords in URLs; other secrets are already masked."""
     if isinstance(value, Config):
         value = value.model_dump(by_alias=True)
     if isinstance(value, Mapping):
-        return {key: _shown(each) for key, each in value.items()}
+        return {key: printable(each) for key, each in value.items()}
     if isinstance(value, list | tuple):
-        return [_shown(each) for each in value]
+        return [printable(each) for each in value]
     return without_credentials(value) if isinstance(value, str) else value
 
 

@@ -381,4 +381,8 @@ def with_alertmanager(
     if not {*own.alertmanager_urls} <= {*base.alertmanager_urls}:
         anonymous = AlertmanagerClientConfig.model_construct()
         base = base.model_copy(update={"alertmanager_client": anonymous})
+    elif own.alertmanager_client.basic_auth_username:  # a token would take its place
+        no_token = {"credentials": SecretStr(""), "credentials_file": ""}
+        client = base.alertmanager_client.model_copy(update=no_token)
+        base = base.model_copy(update={"alertmanager_client": client})
     return with_overrides(base, own)

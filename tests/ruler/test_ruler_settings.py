@@ -74,6 +74,17 @@ def test_tenant_that_uses_one_of_the_rulers_alertmanagers_keeps_the_credentials(
     assert client.basic_auth_username == "u"
 
 
+def test_password_of_a_tenant_replaces_the_rulers_token():
+    ruler = parse_config("ruler: {alertmanager_client: {credentials: token}}").ruler
+    own = {"alertmanager_client": {"basic_auth_username": "own"}}
+    limits = Limits.from_mapping({"ruler_alertmanager_config": own})
+
+    client = alertmanager_of(ruler, limits).alertmanager_client
+
+    assert client.basic_auth_username == "own"
+    assert client.credentials.get_secret_value() == ""
+
+
 def test_credentials_in_the_default_limits_go_to_no_other_alertmanager(ruler):
     shared = {"alertmanager_client": {"credentials": "secret"}}
     defaults = Limits.from_mapping({"ruler_alertmanager_config": shared})

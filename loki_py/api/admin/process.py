@@ -14,7 +14,7 @@ from loki_py.api.http.requests import LokiRequest
 from loki_py.api.http.responses import EncodedResponse, json_response
 from loki_py.api.route import GET_POST, ActionRoute, LokiRoute
 from loki_py.base.runtime.metrics import snapshot_of
-from loki_py.config.loader import Mode, print_config
+from loki_py.config.loader import Mode, print_config, printable
 from loki_py.errors import ValidationFailed
 
 _METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
@@ -82,13 +82,14 @@ async def runtime_config(overrides: Limits, mode: ShownMode = "") -> PlainTextRe
             tenant: {k: v for k, v in own.items() if v != defaults[k]}
             for tenant, own in limits.items()
         }
-    return PlainTextResponse(yaml.safe_dump({"overrides": limits}, sort_keys=False))
+    document = {"overrides": printable(limits)}
+    return PlainTextResponse(yaml.safe_dump(document, sort_keys=False))
 
 
 @router.get("/config/tenant/v1/limits")
 async def tenant_limits(tenant: Tenant, overrides: Limits) -> PlainTextResponse:
     """All limits of the caller's tenant."""
-    limits = overrides.limits_of(tenant).to_mapping()
+    limits = printable(overrides.limits_of(tenant).to_mapping())
     return PlainTextResponse(
         yaml.safe_dump(limits, sort_keys=False, allow_unicode=True)
     )

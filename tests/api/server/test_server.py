@@ -560,6 +560,21 @@ async def test_runtime_config_shows_tenant_overrides(world):
     assert defaults.text == "overrides: {}\n"
 
 
+@pytest.mark.parametrize("route", ["/runtime_config", "/config/tenant/v1/limits"])
+async def test_limits_are_shown_without_passwords_in_urls(world, route):
+    url = "http://user:password@host"
+    world.overrides.tenants["fake"] = Limits.from_mapping(
+        {
+            "ruler_alertmanager_config": {"alertmanager_url": url},
+            "ruler_remote_write_config": {"own": {"url": url}},
+        }
+    )
+
+    text = (await world.client.get(route)).text
+
+    assert (text.count("http://<secret>@host"), "user:password" in text) == (2, False)
+
+
 async def test_flush_route_responds_after_the_flush_has_finished(world):
     response = await world.client.post("/flush")
 
