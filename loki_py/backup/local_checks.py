@@ -23,7 +23,7 @@ from loki_py.ingester.blocks.store import (
 )
 from loki_py.ingester.head.fragments import FIRST_NS, LAST_NS
 from loki_py.ingester.losses import COPY_BACK, is_accepted
-from loki_py.ingester.wal.replay import quarantined_copies
+from loki_py.ingester.wal.replay import MISSING_ENDING, quarantined_copies
 from loki_py.ingester.wal.segment import decode, decode_header, iter_records_or_damage
 from loki_py.ingester.wal.segment_file import SEGMENT_SUFFIX, ExpectedSegments
 from loki_py.scan.spec import Columns
@@ -53,8 +53,14 @@ def local_findings(wal: Path, blocks: Path) -> Iterator[Finding]:
         if not (path.with_suffix("").exists() or is_accepted(path)):
             yield Finding(f"{path} was quarantined as damaged", _RESTORE_QUARANTINED)
     for path in filterfalse(is_accepted, quarantined_copies(wal)):
-        yield Finding(f"{path} has unreadable bytes of the WAL", _MOVE_AWAY)
-    for expected in (ExpectedSegments(wal), ExpectedBlockFiles(blocks)):
+        what = (
+            "marks missing" if path.name.endswith(MISSING_ENDING) else "has unreadable"
+        )
+        yield Finding(f"{path} {what} bytes of the WAL", _MOVE_AWAY)
+    segments = ExpectedSegments(wal)
+    for path in segments.shortened():
+        yield Finding(f"the end of {path} is missing", _COPY_BACK)
+    for expected in (segments, ExpectedBlockFiles(blocks)):
         for path in map(expected.path_of, expected.vanished()):
             if not any(_checked(path, check_segment)):  # else it is reported above
                 yield Finding(f"{path} has vanished with unflushed entries", _COPY_BACK)

@@ -1,6 +1,6 @@
 """Notice at a start that a WAL segment or block file with unflushed entries is gone.
 
-Each such file has an empty *marker* in the folder of the journal, which a backup leaves
+Each such file has a *marker* in the folder of the journal, which a backup leaves
 out (docs/formats/store-marks.md). A marker is made after its file is durable, and is
 durably deleted before it. So a marker without its file is a loss. Blocking.
 """
@@ -47,7 +47,7 @@ class ExpectedFiles(ABC):
         The marker is not synced. After a power cut, the next start makes it again.
         """
         try:
-            self._marker_of(name).touch()
+            self.marker_of(name).touch()
         except OSError as error:  # a full disk must not stop what frees it
             log.warning("new file not marked", path=str(self.folder), reason=str(error))
 
@@ -56,7 +56,7 @@ class ExpectedFiles(ABC):
         if not (names and (self.folder / journal.FOLDER).is_dir()):
             return
         for name in names:
-            self._marker_of(name).unlink(missing_ok=True)
+            self.marker_of(name).unlink(missing_ok=True)
         try:
             sync_folder(self.folder / journal.FOLDER)
         except OSError as error:
@@ -82,5 +82,5 @@ class ExpectedFiles(ABC):
             self.add(name)
         return vanished
 
-    def _marker_of(self, name: str) -> Path:
+    def marker_of(self, name: str) -> Path:
         return self.folder / journal.FOLDER / f"{name}{self.suffix}"

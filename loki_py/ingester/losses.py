@@ -17,6 +17,7 @@ from loki_py.base.system.file_errors import explained
 from loki_py.errors import CorruptData, DurabilityFailed
 from loki_py.ingester.blocks.store import DAMAGED_SUFFIX, open_file
 from loki_py.ingester.expected_files import ExpectedFiles
+from loki_py.ingester.wal.replay import MISSING_ENDING
 from loki_py.model.losses import ANY_TIME, Loss, Span, warnings_about
 
 ACCEPTED_SUFFIX = ".accepted"
@@ -78,6 +79,8 @@ class LocalLosses:
             return
         cause = f"unreadable bytes of the WAL are in {path.name}"
         original = f"wal/{path.name.partition('-')[0]}.wal"
+        if path.name.endswith(MISSING_ENDING):
+            cause = f"the end of {original} is missing"
         spans = {"": ANY_TIME}
         with suppress(OSError):
             spans = {"": self.pushed_before(path.stat().st_mtime_ns)}
@@ -102,8 +105,9 @@ class LocalLosses:
         """
         if vanished := expected.renew(present):
             first = expected.path_of(vanished[0])
-            verb = f"and {len(vanished) - 1} more have" if vanished[1:] else "has"
-            cause, span = f"{first} {verb} vanished", self.pushed_before(now_ns)
+            cause, span = f"{first} has vanished", self.pushed_before(now_ns)
+            if more := len(vanished) - 1:
+                cause += f", with {more} more that `loki-py verify` names"
             loss = Loss(first.name, cause, COPY_BACK, span=span)
             self.add([loss], partial(expected.discard, vanished))
 

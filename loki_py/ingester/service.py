@@ -503,6 +503,7 @@ class Ingester:
     async def _tick_forever(self) -> None:
         while True:
             self._tick()
+            await self._wal.note_length()
             await self._count_streams()
             if self._damaged:
                 await self._erase_damaged()

@@ -74,7 +74,10 @@ async def test_vanished_block_files_are_one_loss(tmp_path):
     async with rig.ingester() as ingester:
         [loss] = ingester.losses.known()
 
-    assert loss.cause == f"{paths[0]} and 2 more have vanished"
+    assert (
+        loss.cause
+        == f"{paths[0]} has vanished, with 2 more that `loki-py verify` names"
+    )
 
 
 async def test_emptied_segment_is_a_loss(tmp_path):
@@ -83,6 +86,33 @@ async def test_emptied_segment_is_a_loss(tmp_path):
     (path := next(tmp_path.glob("wal/*.wal"))).write_bytes(b"")
 
     assert await losses_at_start(rig) == [path.name]
+
+
+@pytest.mark.parametrize("kept", [lambda first, _: first, lambda _, both: both[:-8]])
+async def test_shortened_segment_is_a_loss_until_it_is_whole(tmp_path, kept):
+    rig, image = IngesterRig(tmp_path / "running"), IngesterRig(tmp_path / "crashed")
+    async with rig.ingester() as ingester:
+        await push(rig, ingester, "in the backup")
+        [path] = rig.folder.glob("wal/*.wal")
+        first = path.read_bytes()
+        await push(rig, ingester, "later")
+        both, expected = path.read_bytes(), ExpectedSegments(path.parent)
+        [name] = expected.names()
+        await eventually(lambda: expected.length_of(name) == len(both))
+        shutil.copytree(path.parent, image.folder / "wal")
+    path = image.folder / "wal" / path.name
+    path.write_bytes(kept(first, both))
+    assert findings_in(image.folder) == [f"the end of {path} is missing"]
+
+    await stopped_after(image)
+    async with image.ingester() as ingester:
+        [loss] = ingester.losses.known()
+    assert loss.cause == f"the end of wal/{path.name} is missing"
+    path.write_bytes(both)
+    (path.parent / "quarantine" / loss.id).unlink()
+
+    assert await losses_at_start(image) == []
+    assert await stored_lines(image) == {"in the backup", "later"}
 
 
 async def test_segment_that_another_has_replaced_is_a_loss(tmp_path):

@@ -14,6 +14,7 @@ from simulation.world import ACCEPT_LOSS, World
 from loki_py.base.system.durable_files import TEMPORARY_SUFFIX
 from loki_py.datadir.volumes import Volumes
 from loki_py.ingester.blocks.unflushed import unflushed_parts
+from loki_py.ingester.service import TICK_SECONDS
 
 
 @step(1.5, node=NODES, how=ENDINGS, seconds=(0, 0, 20))
@@ -126,17 +127,19 @@ def damage_block_file(world, rng, *, node, flushed, harm):
     chosen.disk.sync_all()
 
 
-@step(0.5, share=0.3, is_exclusive=True, node=NODES, harm=("delete", "empty"))
+@step(0.5, share=0.3, is_exclusive=True, node=NODES, harm=("delete", "empty", "cut"))
 def lose_segment(world, rng, *, node, harm):
     """Lose a WAL segment after a crash; that is a loss unless replicas have it."""
     recover(world, rng)
     chosen = world.serving(node, "ingester")
     push(world, rng, node=chosen.number, tenant="small", lines=3)
+    SCHEDULER.sleep(2 * TICK_SECONDS)  # the segment's length is recorded
     with chosen.reserved():
         take_down(world, chosen, "kill")
         if not (paths := sorted(chosen.data.glob("wal/*.wal"))):
             return
-        (path := rng.choice(paths)).write_bytes(b"")
+        data = (path := paths[-1]).read_bytes()
+        path.write_bytes(data[: len(data) // 2] if harm == "cut" else b"")
         if harm == "delete":
             path.unlink()
         chosen.disk.sync_all()
@@ -147,6 +150,8 @@ def lose_segment(world, rng, *, node, harm):
         world.disturb()
         check_query(world, world.serving(node, "querier"), tenant, all_of(world))
     recover(world, rng)
+    shutil.rmtree(chosen.data / "wal/quarantine", ignore_errors=True)
+    chosen.disk.sync_all()
 
 
 def _note_damage(world: World) -> None:

@@ -239,6 +239,7 @@ class Log:
         self._thread = threading.Thread(target=self._run, name="wal", daemon=True)
         self._loop: asyncio.AbstractEventLoop | None = None
         self._expected = ExpectedSegments(folder)
+        self._noted = "", 0  # the last arguments of `ExpectedSegments.note_length`
         self._marking = threading.Lock()  # no segment is marked after its deletion
         self._appended: dict[int, SegmentRef] = {}  # since `rotate`; event loop only
         # One item for each rotation, and each time that `_queue` stops being empty.
@@ -396,6 +397,16 @@ class Log:
                 if ref.number not in pending:
                     self._released.discard(ref)
                     self._bytes_by_segment.pop(ref.number, None)
+
+    async def note_length(self) -> None:
+        """Record what is synced, so that a replay notices a shortened segment."""
+        header = self._header
+        name = journal_name_of(header.number, header.seed)
+        size_bytes = self._bytes_by_segment.get(header.number, 0)
+        is_new = size_bytes and (name, size_bytes) != self._noted
+        if is_new and self._settings.sync == "always":
+            self._noted = name, size_bytes
+            await asyncio.to_thread(self._expected.note_length, name, size_bytes)
 
     async def stop(self) -> None:
         """Write and sync what is queued, close the file, end the thread."""

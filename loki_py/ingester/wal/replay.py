@@ -8,6 +8,7 @@ Guarantees:
   which it was written.
 - Corrupted bytes are copied to `quarantine/` in the folder; the rest is replayed.
   A torn tail, which was never acknowledged, is truncated.
+- A segment that is shorter than its marker says gets an empty file in the quarantine.
 - Replaying twice gives the same records twice.
 - A segment is deleted here only if it has no readable header, and so no record.
 """
@@ -19,7 +20,7 @@ from pathlib import Path
 
 import pyarrow as pa
 
-from loki_py.base.encoding.checksum import crc32c
+from loki_py.base.encoding.checksum import Buffer, crc32c
 from loki_py.base.encoding.framing import DamagedRange
 from loki_py.base.system.durable_files import write_paced
 from loki_py.base.system.folders import make_folder, sync_folder
@@ -34,6 +35,7 @@ from loki_py.ingester.wal.segment import (
 )
 from loki_py.ingester.wal.segment_file import (
     ExpectedSegments,
+    journal_name_of,
     number_in,
     segment_numbers,
     segment_path,
@@ -41,6 +43,7 @@ from loki_py.ingester.wal.segment_file import (
 from loki_py.model.segment_refs import SegmentRef
 
 QUARANTINE_FOLDER = "quarantine"
+MISSING_ENDING = "-missing.bytes"
 REASONS_MAX = 100
 
 
@@ -82,6 +85,7 @@ def replay(folder: Path, stats: ReplayStats) -> Iterator[Replayed]:
         CorruptData: the disk cannot read a segment.
         OSError: a file cannot be opened, or damage cannot be quarantined.
     """
+    expected = ExpectedSegments(folder)
     for number in segment_numbers(folder):
         path, quarantined = segment_path(folder, number), stats.quarantined
         segment = _mapped(path)
@@ -90,13 +94,15 @@ def replay(folder: Path, stats: ReplayStats) -> Iterator[Replayed]:
         is_intact = stats.quarantined == quarantined
         if seed is None:
             if not is_intact:  # the quarantine reports this loss
-                expected = ExpectedSegments(folder)
                 expected.discard(
                     [n for n in expected.names() if number_in(n) == number]
                 )
             path.unlink()
         else:
             size_bytes = path.stat().st_size
+            if size_bytes < expected.length_of(journal_name_of(number, seed)):
+                name = f"{path.stem}-{size_bytes}-{seed:08x}{MISSING_ENDING}"
+                _write_copy(folder / QUARANTINE_FOLDER / name, b"")
             crc = None if is_intact else crc32c(segment.slice(0, size_bytes))
             yield SegmentRef(number, seed, size_bytes, crc)
 
@@ -160,13 +166,16 @@ def _quarantine(
     stats.quarantined_bytes += length
     if len(stats.reasons) < REASONS_MAX:
         stats.reasons.append(f"{path}: {damage.reason}")
-    folder = path.parent / QUARANTINE_FOLDER
-    make_folder(folder)
     # The name includes the offset and checksum, so a repeated replay makes no second
     # copy, and different damage never overwrites this copy.
     damaged = segment.slice(damage.offset, length)
-    copy = folder / f"{path.stem}-{damage.offset}-{crc32c(damaged):08x}.bytes"
+    name = f"{path.stem}-{damage.offset}-{crc32c(damaged):08x}.bytes"
+    _write_copy(path.parent / QUARANTINE_FOLDER / name, damaged)
+
+
+def _write_copy(copy: Path, damaged: Buffer) -> None:
+    make_folder(copy.parent)
     # It is written in place, because no delete request would reach a temporary file.
     with copy.open("wb") as file:
         write_paced(file, [damaged])
-    sync_folder(folder)
+    sync_folder(copy.parent)

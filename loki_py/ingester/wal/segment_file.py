@@ -6,7 +6,7 @@ handles failed writes.
 
 import contextlib
 import os
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -113,6 +113,26 @@ class ExpectedSegments(ExpectedFiles):
             if segment_path(self.folder, number).stat().st_size > SEGMENT_HEADER_BYTES
             if (name := self._name_on_disk(number))
         ]
+
+    def note_length(self, name: str, size_bytes: int) -> None:
+        """Write a synced length into a segment's marker, if the disk allows it."""
+        with contextlib.suppress(OSError), self.marker_of(name).open("r+b") as marker:
+            marker.write(b"%020d" % size_bytes)
+
+    def length_of(self, name: str) -> int:
+        """Return how long a segment must be at least; 0 if that is not known."""
+        try:
+            return int(self.marker_of(name).read_bytes())
+        except FileNotFoundError, ValueError:
+            return 0
+
+    def shortened(self) -> Iterator[Path]:
+        """Yield the segments that lack synced records. The ingester may be running."""
+        for name in filter(self.exists, sorted(self.names())):
+            length, path = self.length_of(name), self.path_of(name)
+            with contextlib.suppress(FileNotFoundError):
+                if path.stat().st_size < length:
+                    yield path
 
     def _name_on_disk(self, number: int) -> str | None:
         try:
