@@ -100,7 +100,9 @@ def test_failure_is_shrunk_to_a_history_that_fails_only_with_the_defect(tmp_path
     for seed in range(4):
         lines += [f"push node=0 tenant=small lines=3 seed={seed}"]
         lines += ["query node=0 tenant=small kind=everything"]
-    lines += ["restart node=0 how=power seed=2", "wait seconds=5", lines[-1], lines[-2]]
+    # The restart has time to end, so that the query does not need the wait after it.
+    restart = "restart node=0 how=power seed=2 then_ms=10000"
+    lines += [restart, "wait seconds=5", lines[-1], lines[-2]]
     (path := tmp_path / "long.txt").write_text("\n".join(lines))
 
     status, text, _ = simulate("--replay", path, *defect)
