@@ -39,7 +39,12 @@ async def test_task_has_finished_when_end_task_returns():
 
 
 async def test_end_task_accepts_none():
+    tasks_before = asyncio.all_tasks()
+
     await end_task(None)
+
+    assert asyncio.all_tasks() == tasks_before
+    assert not asyncio.current_task().cancelling()
 
 
 async def test_failure_of_the_task_is_raised():
