@@ -10,6 +10,7 @@ from urllib.parse import parse_qs, urlencode, urlsplit
 
 import pytest
 from fakes.required import require
+from fakes.waiting import until
 from playwright.sync_api import expect, sync_playwright
 from ui.shop_logs import shop_streams
 
@@ -68,6 +69,18 @@ def query_in(page):
 def search(page, text):
     query_in(page).fill(text)
     page.keyboard.press("Enter")
+
+
+def hold(page, url):
+    """Leave the requests for a URL unanswered; return a wait for the first's route."""
+    held = []
+    page.route(url, lambda route: held.append(route))  # noqa: PLW0108
+
+    def first_route():
+        # Playwright calls the handler only during one of its own calls.
+        return until(lambda: page.wait_for_timeout(1) or held, f"no request: {url}")[0]
+
+    return first_route
 
 
 def violations(page):

@@ -2,7 +2,7 @@
 
 import pytest
 from playwright.sync_api import expect
-from ui.conftest import search
+from ui.conftest import hold, search
 
 QUERY = '{app="shop"}'
 RANGE = {"from": "now-5m"}
@@ -14,22 +14,14 @@ def page(window):
     window.page.unroute_all(behavior="ignoreErrors")
 
 
-def hold(page, url):
-    """Leave the requests for a URL unanswered; return the list of their routes."""
-    held = []
-    page.route(url, lambda route: held.append(route))  # noqa: PLW0108
-    return held
-
-
 def show_lines(page):
     search(page, QUERY)
     expect(page.locator(".row").first).to_be_visible()
     expect(page.locator("#run")).to_have_text("Run")
 
 
-def deliver(page, held):
+def deliver(page, route):
     """Send a module that was held, and wait until its importers have continued."""
-    (route,) = held
     route.continue_()
     page.evaluate(
         "url => import(url).then(() => new Promise(requestAnimationFrame))",
@@ -47,12 +39,12 @@ def deliver(page, held):
 )
 def test_module_that_loads_late_does_not_draw(open_page, page, module, state):
     url = f"**/{module}.js"
-    held = hold(page, url)
-    with page.expect_request(url):
-        open_page(**state, **RANGE)
+    first_route = hold(page, url)
+    open_page(**state, **RANGE)
+    route = first_route()
     show_lines(page)
 
-    deliver(page, held)
+    deliver(page, route)
 
     assert page.locator("#wrong").is_hidden()
     assert page.locator(".row").count() > 0

@@ -4,7 +4,7 @@ import contextlib
 import time
 
 from playwright.sync_api import expect
-from ui.conftest import Reader, push, violations
+from ui.conftest import Reader, hold, push, violations
 
 from bench.support.server import Server
 
@@ -62,12 +62,11 @@ def test_question_for_the_tenant_says_what_to_enter_and_shows_no_errors(browser)
     ):
         server.start()
         push_for(server, "team-a")
-        held = []
-        reader.page.route("**/insights/patterns?*", lambda route, _: held.append(route))
+        first_route = hold(reader.page, "**/insights/patterns?*")
         page = reader.open(view="patterns")
         expect(page.locator("#counts .refused")).to_be_visible()
 
-        held[0].continue_()
+        first_route().continue_()
         page.unroute_all()
 
         expect(page.get_by_role("dialog")).to_contain_text("X-Scope-OrgID")
