@@ -29,13 +29,16 @@ ROUNDS_MAX = 3
 Machines are noisy, so a slowdown is reported only if it shows in every run.
 """
 
-NOISE = {"seconds": 0.005, "cpu_s": 0.2, "cores": 0.02, "push_ms": 5, "panel_ms": 5}
+NOISE = {
+    "seconds": 0.005, "cpu_s": 0.2, "cores": 0.02, "push_ms": 5, "panel_ms": 5,
+    "line_delay_ms": 5,
+}  # fmt: skip
 """For each figure, the absolute difference up to which a change is ignored as noise."""
 
 _QUERIES = "mixed.py", "--no-otlp", "--repeat=5"
 _DISK = *_QUERIES, "--states=hot,flushed,compacted"
-_LIVE = "live.py", "--seconds=7", "--history=120", "--settle=0"
-_PHASES = "--phases=agents,panels,most_panels,most_pushes"
+_LIVE = "live.py", "--seconds=7", "--settle=0"
+_PHASES = "--phases=agents,tails,panels,most_panels,most_pushes"
 WORKLOADS = {
     "mixed": (*_DISK, "--megabytes=40"),
     "varied": (*_QUERIES, "--varied", "--megabytes=40", "--states=flushed,compacted"),
@@ -43,14 +46,16 @@ WORKLOADS = {
         *_QUERIES, "--sparse", "--days=30", "--flushes=1", "--megabytes=150",
         "--states=compacted",
     ),
-    "live": (*_LIVE, _PHASES),
-    "replicas": (*_LIVE, _PHASES, "--replicas=3", "--agents=40"),
+    "live": (*_LIVE, _PHASES, "--history=120"),
+    # This one ends before its first cut, which slows the next of its few refreshes.
+    "replicas": (*_LIVE, _PHASES, "--history=60", "--replicas=3", "--agents=40"),
 }  # fmt: skip
 FIGURES = {
     "query": ("seconds",),
     "write": ("cpu_s",),
     "compaction": ("cpu_s",),
     "agents": ("cores", "push_ms"),
+    "tails": ("cores", "line_delay_ms"),
     "panels": ("cores", "panel_ms"),
     "most_panels": ("panels_per_s",),
     "most_pushes": ("pushes_per_s",),
