@@ -51,11 +51,17 @@ class Hot:
         self.querier = querier
         self.start_ns = rig.clock.now_ns() - 900 * S
 
-    async def fill(self, rng, *, flushes=1, late_s=0, retries=0):
-        """Flush three files at a time, with many equal timestamps."""
+    async def fill(self, rng, *, flushes=1, late_s=0, retries=0, repeating=()):
+        """Flush three files at a time, with many equal timestamps.
+
+        All files have the same first `retries` rows. The files whose numbers are in
+        `repeating` also have the newest rows of the file before.
+        """
         rows = []
         for file in range(3 * flushes):
+            newest = sorted(rows, key=lambda row: row[1])[-30:] * (file in repeating)
             rows = rows[:retries] + [self._row(rng, file, late_s) for _ in range(300)]
+            rows += newest
             await self.ingester.push(group_of("t", batch_of(rows)))
             self.ingester._cutter.seal()
             await self.ingester._cutter.drained()
@@ -131,6 +137,7 @@ async def test_results_are_the_same_and_need_no_request(
                 end_ns=start_ns + rng.choice([90, 333, 900]) * S,
                 limit=rng.choice([3, 500]),
                 newest_first=rng.random() < 0.5,
+                afresh=rng.random() < 0.5,
             )
             total.add(read)
 
@@ -248,3 +255,14 @@ async def test_copy_of_another_pack_is_not_taken_for_the_right_one(rig):
     async with started(rig) as hot:
         await hot.compare(QUERIES[3] % ALL, afresh=True)
         assert 0 < await hot.rows_summed() <= 900
+
+
+@pytest.mark.parametrize("flush", range(3))
+async def test_flushes_are_counted_together_if_one_has_a_repeated_push(rig, flush):
+    """That flush's packs are used for a part of the time, and the others' for all."""
+    async with started(rig) as hot:
+        await hot.fill(random.Random(0), flushes=3, repeating=[3 * flush + 1])
+
+        for query in QUERIES:
+            await hot.compare(query % ALL, afresh=True)
+        assert await hot.rows_summed() > 1_800

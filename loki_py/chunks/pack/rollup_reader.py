@@ -102,16 +102,14 @@ def _intervals_for(packs: Sequence[PackChunks], query: RollupQuery) -> list[int 
     An interval fits if it lies within one bucket of the query. Hours are chosen if all
     sampled hours fit; otherwise minutes, if at least half of the sampled minutes fit.
     """
-    low, high = _bounds_by_pack(packs)
-    scanned = np.stack([low, high]).clip(packs[0].start_ns, packs[0].end_ns - 1)
+    (low, high), wanted = _bounds_by_pack(packs)
     chosen: list[int | None] = [None] * len(packs)
     for interval_ns, share in ((HOUR_NS, 1), (MINUTE_NS, 0.5)):
-        slots = _sampled_slots(*slots_of(scanned, interval_ns))
+        slots = _sampled_slots(*slots_of(wanted, interval_ns))
         # An odd slot is all of an interval but its first instant; see `slots_of`.
         first_ns, last_ns = bounds_of(slots | 1, interval_ns)
         min_ns, max_ns = first_ns.clip(low, high), last_ns.clip(low, high)
-        fits = _fit(min_ns.ravel(), max_ns.ravel(), packs[0], query)
-        fitting_share = fits.reshape(slots.shape).mean(axis=0)
+        fitting_share = _fit(min_ns, max_ns, wanted, query).mean(axis=0)
         for at in np.flatnonzero(fitting_share >= share).tolist():
             chosen[at] = chosen[at] or interval_ns
         if all(chosen):
@@ -130,24 +128,33 @@ def _sampled_slots(first: Rows, last: Rows) -> Rows:
 
 
 def _bounds_by_pack(packs: Sequence[PackChunks]) -> Rows:
-    return np.array([chunks.bounds_ns for chunks in packs], np.int64).T
+    """Return `bounds_ns` and `wanted_ns`, as int64[2, 2, packs].
+
+    The packs of one scan may be wanted for different times; see `FlushRows.span`.
+    """
+    bounds = [(chunks.bounds_ns, chunks.wanted_ns) for chunks in packs]
+    return np.array(bounds, np.int64).transpose(1, 2, 0)
 
 
-def _fit(min_ns: Rows, max_ns: Rows, scan: PackChunks, query: RollupQuery) -> _Mask:
-    is_inside = (min_ns >= scan.start_ns) & (max_ns < scan.end_ns)
-    return is_inside & query.are_in_one_bucket(min_ns, max_ns)
+def _fit(min_ns: Rows, max_ns: Rows, wanted: Rows, query: RollupQuery) -> _Mask:
+    """Mark the time ranges that are wholly wanted, and within one bucket."""
+    is_inside = (min_ns >= wanted[0]) & (max_ns <= wanted[1])
+    is_in_one = query.are_in_one_bucket(min_ns.ravel(), max_ns.ravel())
+    return is_inside & is_in_one.reshape(is_inside.shape)
 
 
 class _Joined(NamedTuple):
     """The rollups of several packs, concatenated; times are clipped to the chunks.
 
     Attributes:
+        wanted: for each time, the `wanted_ns` of its pack, as int64[2, times].
         edges: the index of each pack's first rollup, followed by the total count.
     """
 
     columns: RollupColumns
     min_ns: Rows
     max_ns: Rows
+    wanted: Rows
     kinds: Kinds
     edges: Sequence[int]
 
@@ -169,12 +176,13 @@ class _Joined(NamedTuple):
         kinds: Kinds = {}
         common_kind = [kinds.setdefault(k, len(kinds)) for t in tables for k in t.kinds]
         bounds = _bounds_by_pack([pack.chunks for pack in packs])
-        low, high = bounds.take(pack_of_table.repeat(times_counts), axis=1)
+        (low, high), wanted = bounds.take(pack_of_table.repeat(times_counts), axis=2)
         counts_by_pack = np.bincount(pack_of_table, counts).astype(np.int64)
         return cls(
             RollupColumns(row, rows, time, np.take(common_kind, kind), *sums),
             np.concatenate([table.min_ns for table in tables]).clip(low, high),
             np.concatenate([table.max_ns for table in tables]).clip(low, high),
+            wanted,
             kinds,
             [0, *accumulate(counts_by_pack.tolist())],
         )
@@ -195,12 +203,12 @@ def counted(
     Args:
         packs: the packs of one scan; each must have at least one rollup table.
     """
-    scan, joined = packs[0].chunks, _Joined.of(packs)
-    columns, time = joined.columns, joined.columns.time
+    joined = _Joined.of(packs)
+    columns, time, wanted = joined.columns, joined.columns.time, joined.wanted
     stream, is_selected = _streams_of(columns, [pack.chunks for pack in packs])
-    time_fits = _fit(joined.min_ns, joined.max_ns, scan, query)
+    time_fits = _fit(joined.min_ns, joined.max_ns, wanted, query)
     is_counted = is_selected & time_fits.take(time)
-    is_outside = (joined.max_ns < scan.start_ns) | (joined.min_ns >= scan.end_ns)
+    is_outside = (joined.max_ns < wanted[0]) | (joined.min_ns > wanted[1])
     left: list[PackSelection | None] = []
     for (chunks, _, exclude), span in zip(packs, pairwise(joined.edges), strict=True):
         of_pack = slice(*span)

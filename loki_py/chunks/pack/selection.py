@@ -240,6 +240,12 @@ class PackChunks:
         """The timestamps of the oldest and the newest row of all the chunks."""
         return int(self.from_ns.min()), int(self.through_ns.max())
 
+    @property
+    def wanted_ns(self) -> tuple[int, int]:
+        """`bounds_ns`, narrowed to [start_ns, end_ns); both ends are included."""
+        oldest, newest = self.bounds_ns
+        return max(oldest, self.start_ns), min(newest, self.end_ns - 1)
+
     @cached_property
     def selection(self) -> PackSelection:
         """The chunks' rows as a `PackSelection`, split at row group boundaries."""
