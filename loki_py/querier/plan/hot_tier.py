@@ -8,7 +8,7 @@ are chosen if one of those saves most of the reading.
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from itertools import chain
+from itertools import chain, compress
 from typing import Any, NamedTuple, cast
 
 import numpy as np
@@ -77,12 +77,30 @@ class HotTier(Step[None]):
     def apply(self, tasks: Tasks, _: object, stats: ReadStats) -> Iterator[Tasks]:
         flushes = [cast("FlushRows", task.fragment) for task in tasks]
         chunks_of = self._chunks_of(flushes)
-        for task, rows in zip(tasks, flushes, strict=True):
-            copies = [*map(chunks_of.get, rows.flush.copies)]
-            try:
-                yield self._chosen(task, copies, stats)
-            except CopyDamaged:
+        copies = [[*map(chunks_of.get, rows.flush.copies)] for rows in flushes]
+        packs = [[*self._packs_of(*pair)] for pair in zip(flushes, copies, strict=True)]
+        rolled_up = self._with_rollups([*chain(*packs)])
+        for task, rows, own_copies, own_packs in zip(
+            tasks, flushes, copies, packs, strict=True
+        ):
+            if not all(own_copies):
                 yield rows.block_tasks()
+            elif rolled_up.issuperset(own_packs):  # also if there are none
+                yield [*map(task.of, own_packs)]
+            elif self._rollups:
+                yield rows.block_tasks()
+            else:
+                try:
+                    yield self._chosen(task, own_packs, own_copies, stats)
+                except CopyDamaged:
+                    yield rows.block_tasks()
+
+    def _with_rollups(self, packs: Sequence[PackFragment]) -> set[PackFragment]:
+        """Return the packs whose rollups fit the leaf."""
+        if not (self._rollups and packs):
+            return set()
+        blocks = blocks_for([pack.chunks() for pack in packs], self._rollups)
+        return {*compress(packs, blocks)}
 
     def _chunks_of(self, flushes: Sequence[FlushRows]) -> dict[str, _CopyChunks]:
         """Return the chunks of the intact copies that are of the scan's streams."""
@@ -106,17 +124,14 @@ class HotTier(Step[None]):
         }
 
     def _chosen(
-        self, task: ScanTask, copies: Sequence[_CopyChunks | None], stats: ReadStats
+        self,
+        task: ScanTask,
+        packs: Sequence[PackFragment],
+        copies: Sequence[_CopyChunks | None],
+        stats: ReadStats,
     ) -> Tasks:
-        """Raises: CopyDamaged."""
+        """Choose by shapes and Bloom filters. Raises: CopyDamaged."""
         rows = cast("FlushRows", task.fragment)
-        if not all(copies):
-            return rows.block_tasks()
-        if not (packs := [*self._packs_of(rows, copies)]):
-            return []
-        if self._rollups:
-            fit = all(blocks_for([pack.chunks() for pack in packs], self._rollups))
-            return [*map(task.of, packs)] if fit else rows.block_tasks()
         shapes_pay = self._shapes_pay(packs, [each.copy for each in copies if each])
         if shapes_pay and not rows.first_count:
             return [*map(task.of, packs)]
