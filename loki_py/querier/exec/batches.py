@@ -11,7 +11,7 @@ from loki_py.querier.exec.fetching import StepReads
 from loki_py.querier.plan.explain import StepCost
 from loki_py.querier.plan.flush_rows import FlushRows
 from loki_py.querier.plan.footers import Footers
-from loki_py.querier.plan.sizes import SHAPED_ROWS, batches_of, share_of_reading
+from loki_py.querier.plan.sizes import batches_of, share_of_reading
 from loki_py.querier.plan.step import Step, Tasks, Thread
 from loki_py.querier.plan.tasks import LeafScan, ScanTask
 from loki_py.scan.scopes import END_NS
@@ -157,8 +157,7 @@ class Batch:
         if at == len(steps.all):
             return [(at, tasks)]
         if at >= steps.reading_from:
-            is_small = sum(task.fragment.rows_max for task in tasks) <= SHAPED_ROWS
-            is_divided = steps.is_divided or (is_small and not steps.leaf.stops_early)
+            is_divided = steps.is_divided
             share_of = partial(share_of_reading, steps.leaf, is_divided=is_divided)
         else:
             share_of = partial(_share_in, steps.all[at])

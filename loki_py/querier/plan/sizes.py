@@ -23,8 +23,8 @@ SHAPED_ROWS = 150_000
 """The target rows of a batch: with lines, and with shapes in their place."""
 
 DIVIDED_RATIO = 4
-"""A batch of shapes is this much smaller if workers, or else a second core, would
-otherwise get none."""
+"""A batch of shapes is this much smaller if workers share the reading. Threads gain
+nothing from that, because deciding by shapes holds the GIL for much of its time."""
 
 SEARCHED_RATIO = 4
 """A batch is this much larger if its lines are searched in place."""
