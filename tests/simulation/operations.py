@@ -55,6 +55,7 @@ TAILS_MAX = 9
 """Open tails of a tenant. The store allows ten, and may still be closing one."""
 
 RESTRICTED_EVERY = 5
+AFRESH_EVERY = 3
 
 PATTERNS = "/loki/api/v1/patterns"
 
@@ -390,6 +391,7 @@ def _check_response(
     path = {SeriesQuery: SERIES, PatternQuery: PATTERNS}.get(type(chosen), QUERY_RANGE)
     params = chosen.params()
     params |= {PARTIAL: "true"} if allows_partial else {}
+    params["afresh"] = world.queries_count % AFRESH_EVERY == 0
     if selectors:
         params["selectors"] = [each.text for each in selectors]
     with tenant.observed() as bounds:

@@ -194,14 +194,16 @@ class Server:
         )
 
     def request(
-        self, method, path, tenant="", *, body=b"", selectors=(), **params
+        self, method, path, tenant="", *, body=b"", selectors=(), afresh=False, **params
     ) -> Response:
         """Return the response when it is complete, or when the process has ended.
 
         Args:
             selectors: restrict the request to the streams that match one of them.
+            afresh: bypass cached results, as instant queries and volumes do.
         """
         scope = _scope_of("http", path, tenant, params) | {"method": method}
+        scope["headers"] += [(b"cache-control", b"no-cache")] * afresh
         policy = (f"{tenant}:{quote(each)}".encode() for each in selectors)
         scope["headers"] += [(b"x-prom-label-policy", each) for each in policy]
         with self._opened(scope, {"type": "http.request", "body": body}) as response:
