@@ -1,10 +1,14 @@
 """Results are the same with the result cache, without it, and when it is damaged."""
 
+from contextlib import closing
 from dataclasses import dataclass, replace
 
 import numpy as np
 import pyarrow as pa
 import pytest
+from fakes.entry_batches import batch_of
+from fakes.ingester_rig import IngesterRig
+from fakes.ingesters import group_of
 from fakes.rigs.query_sources import FakeStore
 
 from loki_py.base.runtime.clock import ManualClock
@@ -197,3 +201,27 @@ async def test_fragments_in_which_no_line_matches_are_cached_too(querier):
     again = (await cached.query_range("t", request)).cost.read
 
     assert (again.units_read, again.results_found) == (0, 5)
+
+
+async def test_stream_that_has_expired_is_not_counted_from_a_cached_head(tmp_path):
+    rig, hour_ns = IngesterRig(tmp_path, unordered_window_ns=0), 3600 * S
+    clock, now_ns = rig.clock, rig.clock.now_ns()
+    old = [({"app": "old"}, now_ns - hour_ns + 5 * S, "about to expire")]
+    new = [({"app": "new"}, now_ns - S + n, "x" * 1_000) for n in range(3_000)]
+    query = "sum by (app) (count_over_time({app=~`.+`}[1m]))"
+    request = RangeRequest(query, now_ns - hour_ns, now_ns + 60 * S, 60 * S, 10)
+    executor = QueryExecutor(threads_count=2, concurrent_max=1, outstanding_max=1)
+    with closing(executor):
+        async with rig.ingester() as ingester:
+            for rows in (old + new, [({"app": "new"}, now_ns, "in a new section")]):
+                await ingester.push(group_of("t", batch_of(rows)))
+            sources = Sources(
+                [ingester], FakeStore(), oldest_ns_of=lambda _: clock.now_ns() - hour_ns
+            )
+            querier = Querier(sources, executor, rig.overrides, clock)
+            before, read = await result_of(querier, request)
+            clock.time_ns += 10 * S
+
+            after, _ = await result_of(querier, request)
+
+    assert (read.results_stored, "old" in before, "old" in after) == (1, True, False)

@@ -181,7 +181,9 @@ def select_head(
         for position, section in enumerate(head.held().sections)
         if section.min_ns <= last_ns and section.max_ns >= first_ns
     }
-    lows = [max(section.min_ns, first_ns) for section in sections.values()]
+    # Expired streams are not wanted, but a cached result may count them. So a section
+    # begins with its first row of any stream; see `querier/plan/cached.py`.
+    lows = [max(section.min_ns, wanted.start_ns) for section in sections.values()]
     highs = [min(section.max_ns, last_ns) for section in sections.values()]
     if newest_first:
         highs = [*accumulate(highs, max)]
