@@ -65,6 +65,16 @@ def run_starts(*keys: np.typing.NDArray[np.integer]) -> Rows:
     return run_start_mask(*keys).nonzero()[0]
 
 
+def cut_between_runs(starts: Rows, row: int, *, after: int) -> int:
+    """Move a cut before `row` back to the start of its run, if that follows `after`.
+
+    With runs that start at 0, 4 and 9, a cut at 6 moves to 4. It stays at 6 if the last
+    cut was at 4: that run is too long to be kept whole.
+    """
+    start = starts.item(starts.searchsorted(row, "right") - 1)
+    return start if start > after else row
+
+
 def run_start_mask(
     key: np.typing.NDArray[np.integer], *further_keys: np.typing.NDArray[np.integer]
 ) -> np.typing.NDArray[np.bool_]:

@@ -14,6 +14,7 @@ from loki_py.chunks.block import format as blocks
 from loki_py.chunks.block.format import BlockFileHeader, FrameKind
 from loki_py.chunks.block.line_checks import LineChecks
 from loki_py.model.batch import EntryBatch, total_bytes_of
+from loki_py.model.runs import cut_between_runs, run_starts
 
 _RUNS_WITHOUT_CHECKS = pa.schema(list(blocks.RUNS_SCHEMA)[:-1])
 
@@ -173,8 +174,12 @@ class _FooterBuilder:
 
 
 def _block_starts(batch: EntryBatch, block_bytes: int) -> list[int]:
-    """Return the first row of each block."""
+    """Return the first row of each block.
+
+    A query may read blocks in any order, so a stream's equal timestamps stay together.
+    """
     ends = np.cumsum(batch.line_bytes() + batch.metadata_bytes())
+    ties = run_starts(batch.stream, batch.timestamp_ns)
     starts = [0]
     while True:
         start = starts[-1]
@@ -183,7 +188,7 @@ def _block_starts(batch: EntryBatch, block_bytes: int) -> list[int]:
         end = min(full, start + blocks.BLOCK_ROWS_MAX)
         if end >= len(batch):
             return starts
-        starts.append(end)
+        starts.append(cut_between_runs(ties, end, after=start))
 
 
 def _runs_of(

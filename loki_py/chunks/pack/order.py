@@ -3,7 +3,8 @@
 Streams are sorted by service, both in packs and in block files. In a merged pack, each
 service is also cut into time slices, so the order is (service, slice, stream, time).
 The rows of one service and slice are a *segment*. Row groups end at segment boundaries,
-so that a query for one service or one hour reads little else. Pure.
+so that a query for one service or one hour reads little else. A query may read row
+groups in any order, so they do not end among a stream's equal timestamps. Pure.
 """
 
 from collections.abc import Sequence
@@ -14,9 +15,9 @@ import numpy as np
 import numpy.typing as npt
 
 from loki_py.chunks.pack.schema import SERVICE
-from loki_py.model.batch import Rows, StreamIndex
+from loki_py.model.batch import EntryBatch, Rows, StreamIndex
 from loki_py.model.labels import LabelSet
-from loki_py.model.runs import run_starts
+from loki_py.model.runs import cut_between_runs, run_starts
 from loki_py.model.stream_list import StreamList
 
 ROW_GROUP_BYTES = 1 << 20
@@ -80,7 +81,7 @@ class RowGroupCutter:
     _open_bytes: int = 0
     _open_rows: int = 0
 
-    def cuts(self, weights: Rows, stream: StreamIndex, segments: Rows) -> list[int]:
+    def cuts(self, batch: EntryBatch, weights: Rows, segments: Rows) -> list[int]:
         """Return the rows of the next batch at which a new row group starts.
 
         Args:
@@ -88,7 +89,7 @@ class RowGroupCutter:
             segments: the rows that begin a segment, ascending.
         """
         offsets = np.append(0, np.cumsum(weights)) + self._open_bytes
-        walk = _Walk(self.size_bytes, offsets, run_starts(stream), -self._open_rows)
+        walk = _Walk(self.size_bytes, offsets, batch, -self._open_rows)
         starts = segments.tolist()
         if starts[:1] != [0]:
             walk.fill(0, starts[0] if starts else len(weights))
@@ -110,11 +111,12 @@ class _Walk:
     """
 
     def __init__(
-        self, size_bytes: int, offsets: Rows, stream_starts: Rows, first_row: int
+        self, size_bytes: int, offsets: Rows, batch: EntryBatch, first_row: int
     ) -> None:
         self._size_bytes = size_bytes
         self._offsets = offsets
-        self._stream_starts = stream_starts
+        self._stream_starts = run_starts(batch.stream)
+        self._tie_starts = run_starts(batch.stream, batch.timestamp_ns)
         self.first_row, self.first_byte = first_row, 0
         self.cuts: list[int] = []
 
@@ -136,7 +138,7 @@ class _Walk:
             row = max(row, start, self.first_row + 1)
             if row >= end:
                 return
-            self._cut(row)
+            self._cut(cut_between_runs(self._tie_starts, row, after=self.first_row))
 
     def _row_near(self, byte: int, slack: int) -> int:
         """Return the row at this byte offset, preferring a nearby start of a stream."""

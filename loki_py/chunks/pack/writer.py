@@ -135,6 +135,7 @@ class PackWriter:
         """Write rows that follow all earlier ones in the order of `pack_order_of`.
 
         Args:
+            batch: has all or none of a stream's rows with one timestamp.
             slices: each row's time slice number; None if there is only one slice.
         """
         if len(batch) == 0:
@@ -149,7 +150,7 @@ class PackWriter:
             self._digests.append(pack_digests_of(batch))
         weights = line_bytes + metadata_bytes // METADATA_WEIGHT_RATIO
         start = 0
-        for cut in self._cutter.cuts(weights, batch.stream, segments):
+        for cut in self._cutter.cuts(batch, weights, segments):
             if cut > start:
                 self._open.append(batch.slice(start, cut))
             self._write_row_group()
