@@ -11,7 +11,7 @@ from launcher.member import Member
 from loki_py.base.runtime import reloading
 
 NIGHTLY_PROPERTY_S_MAX = 1_800
-"""10,000 examples need more time than the usual timeout allows."""
+"""10,000 examples, or other further rounds, need more time than the usual timeout allows."""
 
 pytest.register_assert_rewrite("containers", "fakes.rigs")
 hypothesis.settings.register_profile("default", deadline=None, derandomize=True)
@@ -64,7 +64,8 @@ def pytest_collection_modifyitems(config, items):
 
     if config.getoption("--nightly"):
         for item in items:
-            if hypothesis.is_hypothesis_test(item.obj):
+            has_more_rounds = "nightly" in item.fixturenames
+            if has_more_rounds or hypothesis.is_hypothesis_test(item.obj):
                 item.add_marker(pytest.mark.timeout(NIGHTLY_PROPERTY_S_MAX))
         return
     skip = pytest.mark.skip(reason="slow; scripts/test --nightly runs it")
