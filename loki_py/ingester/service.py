@@ -373,6 +373,9 @@ class Ingester:
         segment_max = await asyncio.to_thread(self._recover)
         self._wal.start(segment_min=segment_max + 1)
         await self._cutter.delete_cut_segments()
+        if self.losses.known():
+            # Until a damaged segment is cut, every replay finds its loss again.
+            self._cutter.seal()
         self._cutter.start()
         self._flushes.start()
         self._ticks = supervise(self._tick_forever, "ingester-ticks", is_essential=True)

@@ -115,6 +115,24 @@ async def test_shortened_segment_is_a_loss_until_it_is_whole(tmp_path, kept):
     assert await stored_lines(image) == {"in the backup", "later"}
 
 
+@pytest.mark.parametrize("harm", ["shortened", "damaged"])
+async def test_loss_in_a_segment_is_not_found_again_after_a_crash(tmp_path, harm):
+    """So the operator may accept it, and then delete its files in the quarantine."""
+    rig = IngesterRig(tmp_path)
+    await crashed_after(rig, "intact", "harmed", "last")
+    [path] = tmp_path.glob("wal/*.wal")
+    data, expected = path.read_bytes(), ExpectedSegments(path.parent)
+    expected.note_length(*expected.names(), len(data))
+    damaged = data.replace(b"harmed", b"HARMED")
+    path.write_bytes(data[:-8] if harm == "shortened" else damaged)
+
+    async with rig.ingester() as ingester:
+        assert len(ingester.losses.known()) == 1
+        await eventually(lambda: not path.exists())
+
+    assert "intact" in await stored_lines(rig)
+
+
 async def test_segment_that_another_has_replaced_is_a_loss(tmp_path):
     rig, other = IngesterRig(tmp_path / "own"), IngesterRig(tmp_path / "other")
     await crashed_after(rig, "lost")
