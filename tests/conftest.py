@@ -11,7 +11,7 @@ from launcher.member import Member
 from loki_py.base.runtime import reloading
 
 NIGHTLY_PROPERTY_S_MAX = 1_800
-"""10,000 examples, or other further rounds, need more time than the usual timeout allows."""
+"""10,000 examples, or other further rounds, need more than the usual timeout."""
 
 pytest.register_assert_rewrite("containers", "fakes.rigs")
 hypothesis.settings.register_profile("default", deadline=None, derandomize=True)

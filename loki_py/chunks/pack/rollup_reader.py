@@ -138,7 +138,7 @@ def _bounds_by_pack(packs: Sequence[PackChunks]) -> Rows:
 
 def _fit(min_ns: Rows, max_ns: Rows, wanted: Rows, query: RollupQuery) -> _Mask:
     """Mark the time ranges that are wholly wanted, and within one bucket."""
-    is_inside = (min_ns >= wanted[0]) & (max_ns <= wanted[1])
+    is_inside: _Mask = (min_ns >= wanted[0]) & (max_ns <= wanted[1])
     is_in_one = query.are_in_one_bucket(min_ns.ravel(), max_ns.ravel())
     return is_inside & is_in_one.reshape(is_inside.shape)
 
