@@ -17,7 +17,7 @@ from loki_py.base.system.file_errors import explained
 from loki_py.errors import CorruptData, DurabilityFailed
 from loki_py.ingester.blocks.store import DAMAGED_SUFFIX, open_file
 from loki_py.ingester.expected_files import ExpectedFiles
-from loki_py.ingester.wal.replay import MISSING_ENDING
+from loki_py.ingester.wal.replay import MISSING_ENDING, QUARANTINE_FOLDER
 from loki_py.model.losses import ANY_TIME, Loss, Span, warnings_about
 
 ACCEPTED_SUFFIX = ".accepted"
@@ -79,6 +79,7 @@ class LocalLosses:
             return
         cause = f"unreadable bytes of the WAL are in {path.name}"
         original = f"wal/{path.name.partition('-')[0]}.wal"
+        folder = f"wal/{QUARANTINE_FOLDER}"
         if path.name.endswith(MISSING_ENDING):
             cause = f"the end of {original} is missing"
         spans = {"": ANY_TIME}
@@ -86,10 +87,10 @@ class LocalLosses:
             spans = {"": self.pushed_before(path.stat().st_mtime_ns)}
         if path.suffix == DAMAGED_SUFFIX:
             cause = f"the block file {path.name} cannot be read"
-            original = f"blocks/{path.stem}"
+            original, folder = f"blocks/{path.stem}", "blocks"
             with suppress(CorruptData, OSError):
                 spans = dict(_damaged_parts_of(path)) or spans
-        way_back = _WAY_BACK.format(original, path.name)
+        way_back = _WAY_BACK.format(original, f"{folder}/{path.name}")
         losses = [Loss(path.name, cause, way_back, *each) for each in spans.items()]
         self.add(losses, partial(write_durably, _marker_of(path), []))
 

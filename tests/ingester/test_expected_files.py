@@ -108,6 +108,7 @@ async def test_shortened_segment_is_a_loss_until_it_is_whole(tmp_path, kept):
     async with image.ingester() as ingester:
         [loss] = ingester.losses.known()
     assert loss.cause == f"the end of wal/{path.name} is missing"
+    assert f"move wal/quarantine/{loss.id} away" in str(loss)
     path.write_bytes(both)
     (path.parent / "quarantine" / loss.id).unlink()
 
