@@ -368,11 +368,14 @@ def check_query(
 ) -> Response:
     """Check a query; repeat some as a restricted reader, who finds the caches warm.
 
-    A query whose error offers a partial response is repeated as one.
+    Some are repeated without the cache of results, which changes their plan. A query
+    whose error offers a partial response is repeated as one.
     """
     response = _check_response(world, node, tenant, chosen)
     if not response.is_ok and PARTIAL.encode() in response.body:
         _check_response(world, node, tenant, chosen, allows_partial=True)
+    if world.queries_count % AFRESH_EVERY == 0 and node.is_running:
+        _check_response(world, node, tenant, chosen, afresh=True)
     world.queries_count += 1
     if world.queries_count % RESTRICTED_EVERY == 0 and node.is_running:
         _check_response(world, node, tenant, chosen, RESTRICTION)
@@ -387,11 +390,11 @@ def _check_response(
     selectors=(),
     *,
     allows_partial: bool = False,
+    afresh: bool = False,
 ) -> Response:
     path = {SeriesQuery: SERIES, PatternQuery: PATTERNS}.get(type(chosen), QUERY_RANGE)
-    params = chosen.params()
+    params = chosen.params() | {"afresh": afresh}
     params |= {PARTIAL: "true"} if allows_partial else {}
-    params["afresh"] = world.queries_count % AFRESH_EVERY == 0
     if selectors:
         params["selectors"] = [each.text for each in selectors]
     with tenant.observed() as bounds:

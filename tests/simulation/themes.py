@@ -47,6 +47,7 @@ THEMES = {
         kinds=(
             "use_alike", "push_again", "push_lines", "send_syslog", "tail", "refresh",
         ),
+        thresholds={"ingester.head.head.SECTION_BYTES": (300,)},  # so heads are cached
     ),
     "accidents": Theme(
         nodes=(1, 1, 1, 1, 3),
