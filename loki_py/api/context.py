@@ -4,7 +4,6 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
 from prometheus_client import CollectorRegistry
-from prometheus_client.registry import Collector
 from starlette.responses import PlainTextResponse
 
 from loki_py.api.auth.access import Caller, Guard
@@ -258,7 +257,7 @@ class Process:
     """The process-wide state that the admin routes show or change.
 
     Attributes:
-        with_workers: returns the metrics of the process and of its workers, added up.
+        with_workers: returns the text of the metrics, with those of the workers added.
     """
 
     config: Config
@@ -266,7 +265,7 @@ class Process:
     registry: CollectorRegistry
     lifecycle: Lifecycle
     log_level: LogLevel
-    with_workers: Callable[[], Awaitable[Collector]] | None = None
+    with_workers: Callable[[], Awaitable[bytes]] | None = None
 
     def readiness(self) -> PlainTextResponse:
         reason = self.lifecycle.reason_not_ready()

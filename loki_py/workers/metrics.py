@@ -1,16 +1,13 @@
 """Add the metrics of workers to those of the main process. Pure.
 
 Counters and histograms add up, and keep what a worker had reported before it ended.
-A series was created when the first process created it.
 Most gauges describe the whole store already, and are those of the main process.
 """
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 
 import msgspec
 from prometheus_client import CollectorRegistry, Metric
-from prometheus_client.registry import Collector
 
 FLAGS = frozenset({"loki_cache_breaker_open"})
 """Gauges that are 1 if they are 1 in any process."""
@@ -61,22 +58,12 @@ def with_ended(retained: Samples, last: Samples) -> Samples:
     }
 
 
-@dataclass(frozen=True, eq=False)
-class Totals(Collector):
-    """The metrics of the main process, which has all that workers have, with theirs."""
-
-    own: Sequence[Metric]
-    others: Sequence[Samples]
-
-    def collect(self) -> Iterable[Metric]:
-        """Add up one metric at a time. Blocking."""
-        for own in self.own:
-            metric = Metric(own.name, own.documentation, own.type, own.unit)
-            totals = _sum_of(_values_of(own), own.name, self.others)
-            for (name, labels), total in totals.items():
-                value = min(total, 1) if name in FLAGS else total
-                metric.add_sample(name, dict(labels), value)
-            yield metric
+def total_of(own: Metric, others: Sequence[Samples]) -> Metric:
+    """Add the workers' samples to a metric; the main process has all their metrics."""
+    metric = Metric(own.name, own.documentation, own.type, own.unit)
+    for (name, labels), total in _sum_of(_values_of(own), own.name, others).items():
+        metric.add_sample(name, dict(labels), min(total, 1) if name in FLAGS else total)
+    return metric
 
 
 def _values_of(metric: Metric) -> _Values:
@@ -87,8 +74,5 @@ def _values_of(metric: Metric) -> _Values:
 def _sum_of(values: _Values, name: str, others: Iterable[Samples]) -> _Values:
     for encoded in (samples[name] for samples in others if name in samples):
         for series, value in _DECODER.decode(encoded).items():
-            if series[0] == f"{name}_created":
-                values[series] = min(values.get(series, value), value)
-            else:
-                values[series] = values.get(series, 0) + value
+            values[series] = values.get(series, 0) + value
     return values

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple, Protocol
 from prometheus_client import CollectorRegistry
 
 from loki_py.base.runtime.logs import logger_of
-from loki_py.base.runtime.metrics import Metrics, snapshot_of
+from loki_py.base.runtime.metrics import Metrics, text_of
 from loki_py.base.runtime.mirror import Mirror
 from loki_py.base.runtime.tasks import (
     Tasks,
@@ -30,7 +30,7 @@ from loki_py.base.time_units import NS_PER_S
 from loki_py.config.schema import Config
 from loki_py.errors import LokiError, Unavailable
 from loki_py.workers.link import Link, LinkLost
-from loki_py.workers.metrics import Samples, Totals, with_ended
+from loki_py.workers.metrics import Samples, total_of, with_ended
 from loki_py.workers.packs import PackWriters
 from loki_py.workers.quotas import QuotaTable
 from loki_py.workers.references import References
@@ -242,11 +242,11 @@ class WorkerPool:
         """Return the links to all workers that may run requests."""
         return [each.link for each in self._started.values()]
 
-    async def metrics(self) -> Totals:
+    async def metrics(self) -> bytes:
         """Return the metrics of all processes; the last ones of a slow worker."""
         await asyncio.gather(*map(Worker.refresh_samples, self._started.values()))
         others = [self._retained, *(each.samples for each in self._started.values())]
-        return Totals((await snapshot_of(self._registry)).metrics, others)
+        return await text_of(self._registry, lambda own: total_of(own, others))
 
     def _send_changes(self, worker: Worker, values: Mapping[str, object]) -> None:
         if changed := {n: v for n, v in values.items() if v != worker.mirrored[n]}:

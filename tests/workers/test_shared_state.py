@@ -6,15 +6,16 @@ import weakref
 import numpy as np
 import pytest
 from fakes.entry_batches import batch_of
-from prometheus_client import CollectorRegistry, Counter, Gauge
+from prometheus_client import CollectorRegistry, Counter, Gauge, disable_created_metrics
 
 from loki_py.app.children import worker_settings
 from loki_py.base.runtime.loop_lag import Load
+from loki_py.base.runtime.metrics import new_registry
 from loki_py.base.system.shared_memory import SharedMemory
 from loki_py.config.loader import parse_config
 from loki_py.errors import ConfigInvalid
 from loki_py.ingester.head.rows import HeadSection
-from loki_py.workers.metrics import Totals, samples_of, with_ended
+from loki_py.workers.metrics import samples_of, total_of, with_ended
 from loki_py.workers.quotas import QuotaTable
 from loki_py.workers.references import References
 
@@ -85,17 +86,17 @@ def registry_with(value):
 
 
 def test_counters_include_ended_workers_and_only_some_gauges_add_up():
+    disable_created_metrics()  # as a server does
     main = registry_with(1)
     others = [
         samples_of(registry_with(20)),
         with_ended({}, samples_of(registry_with(300))),
     ]
 
-    totals = Totals([*main.collect()], others)
+    totals = [total_of(each, others) for each in main.collect()]
 
-    assert {s.name: s.value for each in totals.collect() for s in each.samples} == {
+    assert {s.name: s.value for each in totals for s in each.samples} == {
         "lines_total": 321,
-        "lines_created": main.get_sample_value("lines_created"),
         "limit": 1,
         "loki_querier_tail_active": 21,
         "loki_cache_breaker_open": 1,
@@ -105,24 +106,21 @@ def test_counters_include_ended_workers_and_only_some_gauges_add_up():
 def test_counter_that_a_worker_raised_by_a_number_of_numpy_adds_up():
     others = [samples_of(registry_with(np.int64(20)))]
 
-    lines, *_ = Totals([*registry_with(1).collect()], others).collect()
+    lines = total_of(next(registry_with(1).collect()), others)
 
     assert lines.samples[0].value == 21
 
 
-def test_series_of_workers_only_has_the_earliest_time_of_creation():
-    main, first, second = (CollectorRegistry() for _ in range(3))
-    Counter("lines", "", ["a"], registry=main)
+def test_series_that_only_workers_have_adds_up():
+    main, first, second = (new_registry("1") for _ in range(3))
+    own = Counter("lines", "", ["a"], registry=main)
     for registry in (first, second):
         Counter("lines", "", ["a"], registry=registry).labels("b").inc()
 
     others = [samples_of(second), with_ended({}, samples_of(first))]
-    [metric] = Totals([*main.collect()], others).collect()
+    total = total_of(*own.collect(), others)
 
-    assert {each.name: each.value for each in metric.samples} == {
-        "lines_total": 2,
-        "lines_created": first.get_sample_value("lines_created", {"a": "b"}),
-    }
+    assert [each[:3] for each in total.samples] == [("lines_total", {"a": "b"}, 2)]
 
 
 @pytest.mark.parametrize(

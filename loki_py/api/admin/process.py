@@ -1,11 +1,9 @@
 """Routes for the process itself: readiness, metrics, config, flush and log level."""
 
-import asyncio
 from typing import Annotated, get_args
 
 import yaml
 from fastapi import APIRouter, Query
-from prometheus_client import generate_latest
 from pydantic import BeforeValidator, WithJsonSchema
 from starlette.responses import PlainTextResponse, Response
 
@@ -13,7 +11,7 @@ from loki_py.api.dependencies import Limits, Tenant, TheIngester, ThisProcess
 from loki_py.api.http.requests import LokiRequest
 from loki_py.api.http.responses import EncodedResponse, json_response
 from loki_py.api.route import GET_POST, ActionRoute, LokiRoute
-from loki_py.base.runtime.metrics import snapshot_of
+from loki_py.base.runtime.metrics import text_of
 from loki_py.config.loader import Mode, print_config, printable
 from loki_py.errors import ValidationFailed
 
@@ -51,10 +49,9 @@ async def ready(process: ThisProcess) -> PlainTextResponse:
 async def metrics(process: ThisProcess) -> Response:
     """Metrics in Prometheus' text format."""
     if process.with_workers:
-        collector = await process.with_workers()
+        text = await process.with_workers()
     else:
-        collector = await snapshot_of(process.registry)
-    text = await asyncio.to_thread(generate_latest, collector)
+        text = await text_of(process.registry)
     return Response(text, media_type=_METRICS_TYPE)
 
 

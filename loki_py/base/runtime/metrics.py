@@ -1,8 +1,8 @@
 """The process's metrics: the registry, and the metrics common to all servers."""
 
+import asyncio
 import platform
 import threading
-import time
 from array import array
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -20,6 +20,8 @@ from prometheus_client import (
     Metric,
     PlatformCollector,
     ProcessCollector,
+    disable_created_metrics,
+    generate_latest,
 )
 from prometheus_client.metrics_core import CounterMetricFamily
 from prometheus_client.registry import Collector
@@ -32,6 +34,9 @@ from loki_py.base.time_units import NS_PER_S
 
 TENANTS_MAX = 10_000
 """Only this many of the most recently active tenants have their own series."""
+
+FORMATTED_SAMPLES_MAX = 500
+"""A scrape formats the metrics that it has collected once they have more samples."""
 
 _SECONDS = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 25, 50, 100)
 
@@ -58,8 +63,7 @@ class Metrics:
 
 
 _Series = dict[tuple["TenantCounters", tuple[str, ...]], "array[float]"]
-"""A tenant's series by counters and label values: their counts, then their creation
-time."""
+"""A tenant's counts, by counters and label values."""
 
 
 class TenantSeries:
@@ -93,7 +97,7 @@ class TenantSeries:
                 self._series.put(tenant, own := {})
             counts = own.get((counters, labels))
             if counts is None:
-                own[counters, labels] = array("d", [*amounts, time.time()])
+                own[counters, labels] = array("d", amounts)
                 return
             for position, amount in enumerate(amounts):
                 counts[position] += amount
@@ -128,12 +132,12 @@ class TenantCounters(Collector):
         for position, (name, text) in enumerate(self.texts.items()):
             metric = CounterMetricFamily(name, text, labels=self.labels)
             for labels, counts in found:
-                metric.add_metric(labels, counts[position], created=counts[-1])
+                metric.add_metric(labels, counts[position])
             yield metric
 
 
 @dataclass(frozen=True, eq=False)
-class Snapshot(Collector):
+class _Collected(Collector):
     """Metrics that were collected on the event loop; any thread may format them."""
 
     metrics: Sequence[Metric]
@@ -142,13 +146,35 @@ class Snapshot(Collector):
         return self.metrics
 
 
-async def snapshot_of(registry: CollectorRegistry) -> Snapshot:
-    """Collect all metrics, in steps; one may have a series for each tenant."""
-    return Snapshot([metric async for metric in stepwise(registry.collect())])
+async def text_of(
+    registry: CollectorRegistry,
+    completed: Callable[[Metric], Metric] = lambda metric: metric,
+) -> bytes:
+    """Return all metrics in Prometheus' text format.
+
+    Many have a series for each tenant. A sample takes several times the memory of its
+    text, so only a few metrics are held at a time.
+
+    Args:
+        completed: adds the counts of other processes to a metric; runs on a thread.
+    """
+
+    def formatted(metrics: Sequence[Metric]) -> bytes:
+        return b"".join(generate_latest(_Collected([completed(m)])) for m in metrics)
+
+    texts, waiting, samples_count = [], [], 0
+    async for metric in stepwise(registry.collect()):
+        waiting.append(metric)
+        samples_count += len(metric.samples)
+        if samples_count > FORMATTED_SAMPLES_MAX:
+            texts.append(await asyncio.to_thread(formatted, waiting))
+            waiting, samples_count = [], 0
+    return b"".join([*texts, await asyncio.to_thread(formatted, waiting)])
 
 
 def new_registry(version: str) -> CollectorRegistry:
     """Return a registry with process, platform, GC, cache and build metrics."""
+    disable_created_metrics()  # Prometheus would store them as further series
     registry = CollectorRegistry(auto_describe=True)
     ProcessCollector(registry=registry)
     PlatformCollector(registry=registry)
