@@ -22,7 +22,7 @@ POSITIONS_MAX = 128
 DEPTH_MAX = 32
 """An expression with more positions, or groups nested deeper, gets no automaton."""
 
-_CACHED_MAX = 256
+_ATOMS_CACHED_MAX = 256
 _ASCII = 128
 _PROBES = pa.array([*map(chr, range(_ASCII)), "\u00e9", "\u212a", "\u017f"])
 """To an atom that is written in ASCII, all other characters are like one of the last
@@ -58,7 +58,6 @@ class _Part(NamedTuple):
     may_be_empty: bool = True
 
 
-@lru_cache(maxsize=_CACHED_MAX)
 def literal_automaton(text: str) -> Automaton | None:
     """Return the automaton of a string; None if it is empty or too long."""
     if not 0 < len(text) <= POSITIONS_MAX:
@@ -68,7 +67,6 @@ def literal_automaton(text: str) -> Automaton | None:
     return builder.automaton(reduce(builder.joined, atoms), is_anchored=False)
 
 
-@lru_cache(maxsize=_CACHED_MAX)
 def regexp_automaton(pattern: str, captured: tuple[str, ...] = ()) -> Automaton | None:
     """Return the automaton of a valid expression, whose named groups are wanted.
 
@@ -248,7 +246,7 @@ def _literal_bytes(char: str) -> npt.NDArray[np.bool_]:
     return matches
 
 
-@lru_cache(maxsize=_CACHED_MAX)
+@lru_cache(maxsize=_ATOMS_CACHED_MAX)
 def _atom_bytes(atom: str) -> npt.NDArray[np.bool_]:
     """Return the same as `_literal_bytes`, as RE2 decides it."""
     try:

@@ -11,7 +11,7 @@ value ends the string or makes it invalid. Only a mark decodes to a mark.
 
 import json
 from collections.abc import Mapping, Sequence
-from functools import reduce
+from functools import lru_cache, reduce
 
 import numpy as np
 import polars as pl
@@ -131,10 +131,14 @@ def logfmt_reading(
     return _reading_of(shapes, doubts, fields, keys, changed=_DECODED | classes_of("="))
 
 
+_automaton_of = lru_cache(4 * PATTERN_PARTS_MAX)(literal_automaton)
+"""A pattern needs the automata of its literals for each block."""
+
+
 def is_ruled(parts: Sequence[PatternPart]) -> bool:
     """Return whether `pattern_reading` holds for this pattern."""
     return len(parts) <= PATTERN_PARTS_MAX and all(
-        literal_automaton(part) and MARK not in part.encode(errors="surrogatepass")
+        _automaton_of(part) and MARK not in part.encode(errors="surrogatepass")
         for part in parts
         if isinstance(part, str)
     )
@@ -161,7 +165,7 @@ def pattern_reading(
     doubts = shapes.doubting(shapes.outlined())
     for at, part in enumerate(parts):
         if isinstance(part, str) and shapes.may_have(classes_of(part)):
-            automaton = literal_automaton(part)
+            automaton = _automaton_of(part)
             assert automaton is not None
             searched = (
                 as_arrow(fields.column(str(at - 1)) + part) if at else shapes.texts
