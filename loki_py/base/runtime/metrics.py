@@ -174,7 +174,8 @@ async def text_of(
 
 def new_registry(version: str) -> CollectorRegistry:
     """Return a registry with process, platform, GC, cache and build metrics."""
-    disable_created_metrics()  # Prometheus would store them as further series
+    # Prometheus would store the times of creation as further series.
+    disable_created_metrics()  # type: ignore[no-untyped-call]
     registry = CollectorRegistry(auto_describe=True)
     ProcessCollector(registry=registry)
     PlatformCollector(registry=registry)
