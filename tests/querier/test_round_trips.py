@@ -16,6 +16,7 @@ from loki_py.base.runtime.clock import ManualClock
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.plan import pack_caches, shapes
+from loki_py.querier.plan.footers import TimeRange
 from loki_py.querier.requests import RangeRequest
 from loki_py.querier.service import Querier
 from loki_py.querier.sources.catalog import Sources
@@ -143,6 +144,21 @@ async def test_query_that_is_content_with_its_first_pack_opens_no_other():
         await run(f'{ALL} |= "served"')
 
     assert len({key for key in far.keys if "/packs/" in key}) == 1
+
+
+async def test_query_that_ends_early_plans_few_packs_if_footers_are_cached(monkeypatch):
+    planned, apply = [], TimeRange.apply
+
+    def counting(step, tasks, *others):
+        planned.extend(tasks)
+        return apply(step, tasks, *others)
+
+    with new_querier(Far(stored())) as run:
+        await run(EVERY_LINE)
+        monkeypatch.setattr(TimeRange, "apply", counting)
+        await run('{app="a0"} |= "status=500" |~ "id=[0-7]"')
+
+    assert 1 < len(planned) < PACKS
 
 
 def cached(far, size_bytes):

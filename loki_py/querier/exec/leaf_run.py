@@ -256,7 +256,7 @@ class LeafRun:
     def _take_leading(self, batch: Batch, rows_ahead: float) -> None:
         """Replace a batch by its rows that are likely to be needed, and the rest."""
         count = max(self._rows_needed - rows_ahead, batch.rows_min, 1)
-        if batch.rows_min and isinstance(batch.step, Footers) and _waits(batch):
+        if batch.rows_min and _waits_for_footers(batch):
             count = batch.weight  # one round trip opens them all
         unpruned = sum(task.fragment.rows_max for task in batch.tasks) / batch.weight
         leading, rest = split_leading(self.leaf, batch.tasks, count * unpruned)
@@ -413,3 +413,8 @@ def _waits(batch: Batch) -> bool:
     readers = {pack.reader for task in batch.tasks if (pack := task.pack)}
     is_call = batch.step.thread is Thread.CALLER
     return is_call or any(reader.requests() for reader in readers)
+
+
+def _waits_for_footers(batch: Batch) -> bool:
+    step = batch.step
+    return isinstance(step, Footers) and _waits(batch) and step.must_read(batch.taken)

@@ -37,6 +37,11 @@ class Footers(Step[PackFooter]):
     def share_of(self, task: ScanTask) -> float:
         return share_of_pack(task)
 
+    def must_read(self, tasks: Tasks) -> bool:
+        """Return whether the cache lacks the footer of any task."""
+        packs = (cast("PackFragment", task.fragment) for task in tasks)
+        return not all(pack.reader.caches.packs.get(pack.ref.key) for pack in packs)
+
     def reads_of(self, tasks: Tasks) -> list[PackRead[PackFooter]]:
         packs = (cast("PackFragment", task.fragment) for task in tasks)
         return [self._read_of(pack.reader, pack.ref) for pack in packs]
