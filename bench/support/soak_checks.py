@@ -44,7 +44,7 @@ def sample_of(cluster: LocalCluster, until_s: float) -> dict[str, object]:
     """Return the figures of the members, then of their workers, and of etcd.
 
     Memory is watched until the monotonic time `until_s`. `anonymous_mib` is its lowest
-    reading, because processes release free memory only about once a minute.
+    reading, because a busy process releases free memory only now and then.
     The figures from `cpu_s` on are by member, and include its workers.
     """
     members = [member.pid for member in cluster.members.values()]

@@ -52,7 +52,7 @@ TRIM_CPU_S = 0.2
 since the last release. Without these releases the heap would never shrink."""
 
 QUIET_CORES = 0.1
-TRIM_DELAY_S_MAX = 60
+TRIM_DELAY_S_MAX = 15
 """The longest interval between two releases of free memory to the system.
 
 Until then, a release waits for a second in which the process uses less than QUIET_CORES
