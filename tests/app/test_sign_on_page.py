@@ -14,7 +14,7 @@ from fakes.etcd_server import EtcdServer
 from fakes.identity_provider import IdentityProvider, bearer, running_store
 from fakes.oidc_provider import CLIENT_ID, CLIENT_SECRET, OidcProvider
 from fakes.required import require
-from fakes.waiting import until
+from fakes.waiting import WAIT_S_MAX, until
 
 from launcher.ports import free_port
 from launcher.programs import start_listening
@@ -56,7 +56,7 @@ def settings_of(folder, *, provider, cluster):
 
 async def log_in(store, user):
     url = (await store.get("/session/login")).headers["location"]
-    async with httpx.AsyncClient(trust_env=False) as browser:
+    async with httpx.AsyncClient(trust_env=False, timeout=WAIT_S_MAX) as browser:
         form = (await browser.get(url)).next_request.url
         resume = (await browser.post(form, data={"user": user})).headers["location"]
         callback = (await browser.get(resume)).headers["location"]

@@ -10,6 +10,7 @@ import httpx
 import pytest
 import yaml
 from fakes.nginx_server import running_nginx
+from fakes.waiting import WAIT_S_MAX
 
 from launcher.ports import free_port
 
@@ -76,7 +77,9 @@ def balancer(name, folder, first_state):
         config = f"pid {folder}/pid; events {{}} http {{access_log off; {paths}{text}}}"
         stack.enter_context(running_nginx(config, {}, folder, port))
         url = f"http://127.0.0.1:{port}/loki/api/v1/"
-        with httpx.Client(base_url=url, trust_env=False, verify=False) as client:
+        with httpx.Client(
+            base_url=url, trust_env=False, verify=False, timeout=WAIT_S_MAX
+        ) as client:
             yield client
 
 

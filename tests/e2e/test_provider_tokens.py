@@ -9,7 +9,7 @@ import grpc
 import httpx
 import pytest
 from fakes.identity_provider import IdentityProvider, bearer
-from fakes.waiting import until
+from fakes.waiting import WAIT_S_MAX, until
 from opentelemetry.proto.collector.logs.v1 import (
     logs_service_pb2,
     logs_service_pb2_grpc,
@@ -51,6 +51,7 @@ def server(tmp_path_factory):
                 f"{server.url}/loki/api/v1/push",
                 json={"streams": streams},
                 headers=headers_of(server),
+                timeout=WAIT_S_MAX,
             ).raise_for_status()
             yield server
 
@@ -125,6 +126,7 @@ def test_iceberg_refuses_only_the_tenants_with_selectors(server):
         httpx.get(
             f"{server.url}/iceberg/v1/namespaces/{tenant}/tables/logs",
             headers=bearer(server.token),
+            timeout=WAIT_S_MAX,
         ).status_code
         for tenant in "ab"
     ]

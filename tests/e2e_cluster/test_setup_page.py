@@ -16,7 +16,7 @@ from fakes.certificates import Authority
 from fakes.minio_server import MinioServer
 from fakes.nginx_server import running_nginx
 from fakes.required import require
-from fakes.waiting import until
+from fakes.waiting import WAIT_S_MAX, until
 from websockets.sync.client import connect
 
 from launcher.member import PROGRAM
@@ -153,7 +153,7 @@ def test_recipe_gives_a_cluster_with_tenants_that_outlasts_a_member(machines):
 
     machines.members[2].kill()
     with httpx.Client(
-        base_url=f"https://{address}", verify=tls, trust_env=False
+        base_url=f"https://{address}", verify=tls, trust_env=False, timeout=WAIT_S_MAX
     ) as web:
         for number in range(3):
             path = "/loki/api/v1/lines?label=app=web"

@@ -20,7 +20,7 @@ from fakes.lakes import (
     secret_of,
     settings_of,
 )
-from fakes.waiting import until
+from fakes.waiting import WAIT_S_MAX, until
 from pyarrow import flight
 
 from bench.support.server import Server
@@ -61,7 +61,7 @@ class TlsServer(Server):
         def is_ready():
             with contextlib.suppress(httpx.TransportError):
                 url = f"https://127.0.0.1:{self.port}/ready"
-                return httpx.get(url, verify=False).is_success
+                return httpx.get(url, verify=False, timeout=WAIT_S_MAX).is_success
 
         until(is_ready, seconds=seconds)
 

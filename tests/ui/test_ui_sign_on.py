@@ -14,6 +14,7 @@ import httpx
 import pytest
 from fakes.nginx_server import running_nginx
 from fakes.oidc_provider import CLIENT_ID, CLIENT_SECRET, OidcProvider
+from fakes.waiting import WAIT_S_MAX
 from playwright.sync_api import expect
 from ui.conftest import Reader, push, search, state_of, violations
 
@@ -86,7 +87,11 @@ def site(tmp_path_factory):
                 for team in ("7", "hidden")
             ]
             push(member, streams, Authorization="Bearer agent")
-            httpx.post(f"{member.url}/flush", headers={"Authorization": "Bearer root"})
+            httpx.post(
+                f"{member.url}/flush",
+                headers={"Authorization": "Bearer root"},
+                timeout=WAIT_S_MAX,
+            )
         folder = tmp_path_factory.mktemp("balancer")
         config = balancer_of(port, members)
         stack.enter_context(

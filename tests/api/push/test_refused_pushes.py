@@ -7,6 +7,7 @@ import time
 import httpx
 import pytest
 from fakes.pushes import Pushes
+from fakes.waiting import WAIT_S_MAX
 
 from bench.support.server import Server
 from loki_py.api.http.bodies import BytesInFlight
@@ -60,6 +61,7 @@ def test_batch_over_the_burst_limit_does_not_block_later_larger_bodies():
                 f"{server.url}/loki/api/v1/push",
                 content=body,
                 headers={"Content-Type": JSON, "Content-Encoding": encoding},
+                timeout=WAIT_S_MAX,
             ).status_code
             for body, encoding in [(oversized, "gzip"), (ordinary, "")] * 2
         ]

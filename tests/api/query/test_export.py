@@ -9,7 +9,7 @@ import time
 import httpx
 import pyarrow as pa
 import pytest
-from fakes.waiting import until
+from fakes.waiting import WAIT_S_MAX, until
 
 from bench.support.server import Server
 from loki_py.client import Client, Entry, RequestFailed
@@ -136,14 +136,18 @@ def running_exports(server):
 
 
 def cancel(server, query_id):
-    httpx.post(f"{server.url}/queries/cancel", data={"id": query_id}).raise_for_status()
+    httpx.post(
+        f"{server.url}/queries/cancel", data={"id": query_id}, timeout=WAIT_S_MAX
+    ).raise_for_status()
 
 
 def saved_until_cut(server, name, encoding, cut):
     """Return what a client has saved, after `cut` was called at its first bytes."""
     params, saved = {"query": LARGE, "format": name}, b""
     headers = {"accept-encoding": encoding}
-    with httpx.stream("GET", server.url + PATH, params=params, headers=headers) as got:
+    with httpx.stream(
+        "GET", server.url + PATH, params=params, headers=headers, timeout=WAIT_S_MAX
+    ) as got:
         pieces = got.iter_bytes()
         saved += next(pieces)
         cut(got.headers["x-query-id"])

@@ -18,7 +18,7 @@ import polars as pl
 import pytest
 from fakes.endless import LINE, Endless
 from fakes.lakes import run_sql
-from fakes.waiting import until
+from fakes.waiting import WAIT_S_MAX, until
 
 from bench.support.server import Server
 from loki_py.client import Client, Entry
@@ -152,7 +152,9 @@ def test_without_a_server_lines_count_once_unless_deleted_or_expired(tmp_path):
             client.push(entries)
             httpx.post(f"{server.url}/flush", timeout=60).raise_for_status()
         delete = {"query": '{service_name="a"} |= "password"', "start": now_ns // S - 9}
-        httpx.post(f"{server.url}/loki/api/v1/delete", params=delete).raise_for_status()
+        httpx.post(
+            f"{server.url}/loki/api/v1/delete", params=delete, timeout=WAIT_S_MAX
+        ).raise_for_status()
         server.stop()
         server.settings["limits_config.retention_period"] = "2d"
         server.start()
