@@ -119,6 +119,7 @@ def test_client_from_a_git_url_is_small_and_has_both_names(
         assert output == "sent sent 400\nTrue\nTrue"
 
 
+@pytest.mark.nightly
 def test_wheel_works_with_its_lowest_bounds_beside_old_numpy_and_protobuf(
     tmp_path, wheels, fresh_server
 ):

@@ -140,6 +140,7 @@ async def test_vanished_request_is_written_again_or_else_a_loss(world):
     assert await losses_of(world) == []
 
 
+@pytest.mark.nightly
 @pytest.mark.slow
 async def test_crash_at_any_step_of_merging_and_deleting_leaves_no_loss(tmp_path):
     for count in itertools.count():

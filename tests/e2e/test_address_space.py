@@ -15,6 +15,7 @@ def limited(size_bytes):
     return server
 
 
+@pytest.mark.nightly
 def test_smallest_accepted_address_space_suffices_to_push_query_and_merge():
     stacks = machine.STACK_BYTES_PER_CORE * usable_cores()
     query = 'sum(count_over_time({a="b"} | json | n >= 10 [1h]))'

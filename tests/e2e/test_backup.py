@@ -54,6 +54,7 @@ def test_copy_of_a_busy_store_has_every_acknowledged_line(tmp_path):
     Ledger(sent=ledger.sent, acked=acked).check(found)
 
 
+@pytest.mark.nightly
 def test_lost_local_files_are_named_and_their_lines_stay_in_the_backup(tmp_path):
     start_ns, copy = time.time_ns(), tmp_path / "data"
     pairs = [(start_ns + n, f"line {n}") for n in range(3)]
@@ -94,6 +95,7 @@ def test_lost_local_files_are_named_and_their_lines_stay_in_the_backup(tmp_path)
     assert found == pairs
 
 
+@pytest.mark.nightly
 def test_segment_stays_in_the_backup_if_its_new_block_file_is_lost(tmp_path):
     with Server({}) as server:
         command = command_of(server, tmp_path / "data")

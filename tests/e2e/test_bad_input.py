@@ -13,6 +13,7 @@ import cramjam
 import numpy as np
 import pytest
 import zstandard
+from fakes.nightly import nightly_rows_after
 from harness import PUSH, Api, Server
 
 from bench.support.server import MIB, memory_of, reset_peak_memory, settled_cpu_s_of
@@ -505,7 +506,9 @@ def ten_million_keys():
 
 
 @pytest.mark.parametrize(
-    ("status", "form"), TEN_MILLION_KEYS.values(), ids=TEN_MILLION_KEYS
+    ("status", "form"),
+    nightly_rows_after(1, TEN_MILLION_KEYS.values()),
+    ids=TEN_MILLION_KEYS,
 )
 def test_json_object_with_ten_million_keys_needs_less_than_1_gib_of_memory(
     ten_million_keys, status, form

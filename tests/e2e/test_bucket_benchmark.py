@@ -7,9 +7,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 BENCH = Path(__file__).parents[2] / "bench" / "feature.py"
 
 
+@pytest.mark.nightly
 def test_packs_that_a_merge_has_replaced_are_not_counted(tmp_path):
     """The file is large, because a small flush is not merged on its own."""
     incompressible = random.Random(0).randbytes(30_000_000)

@@ -14,6 +14,7 @@ def limits_of(settings):
     return cache_mib_of("loki_py_cache_limit_bytes", text)
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("workers", [0, 1])
 def test_scale_multiplies_every_limit(workers):
     default = limits_of({"server.workers": workers})

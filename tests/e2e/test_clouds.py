@@ -14,6 +14,7 @@ from e2e.harness import Api
 from fakes.azurite_server import AzuriteServer
 from fakes.gcs_server import GcsServer
 from fakes.loki_buckets import expected, unpacked
+from fakes.nightly import nightly_except
 from fakes.waiting import until
 
 from bench.support.server import Server
@@ -56,7 +57,7 @@ class Cloud:
         return done.stdout
 
 
-@pytest.fixture(scope="module", params=["az", "gs"])
+@pytest.fixture(scope="module", params=nightly_except(["az", "gs"], "gs"))
 def cloud(request, tmp_path_factory):
     is_azure = request.param == "az"
     emulator = AzuriteServer() if is_azure else GcsServer(tmp_path_factory.mktemp("gs"))

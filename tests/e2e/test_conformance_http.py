@@ -12,6 +12,7 @@ import json
 import pytest
 from conformance import replay
 from e2e.harness import Api, Server
+from fakes.nightly import nightly_except
 from fakes.rigs.recorded_responses import (  # noqa: F401  # pytest finds them here
     CORPORA,
     SETTINGS,
@@ -22,8 +23,7 @@ from fakes.rigs.recorded_responses import (  # noqa: F401  # pytest finds them h
 
 
 @pytest.fixture(
-    scope="module",
-    params=[pytest.param("flushed", marks=pytest.mark.nightly), "merged", "workers"],
+    scope="module", params=nightly_except(["flushed", "merged", "workers"], "merged")
 )
 def url(request):
     has_workers = request.param == "workers"

@@ -8,6 +8,7 @@ import time
 from pathlib import Path
 
 import pytest
+from fakes.nightly import nightly_except
 from fakes.waiting import until
 from harness import Api, Server
 
@@ -95,7 +96,7 @@ def positions_of(path, rng, count):
     return [*ends, *(rng.randrange(size) for _ in range(count - len(ends)))]
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", nightly_except(KINDS, "pack", "block file"))
 def test_flipped_bit_causes_no_silent_loss_and_intact_data_is_served(
     folders, tmp_path, nightly, kind
 ):

@@ -5,6 +5,7 @@ import subprocess
 import time
 
 import pytest
+from fakes.nightly import nightly_except
 from fakes.waiting import until
 from harness import Api, Ledger, Server, Writers
 
@@ -29,7 +30,9 @@ def small_disk(tmp_path):
     subprocess.run(["umount", "--lazy", str(folder)], check=True)
 
 
-@pytest.mark.parametrize("ratio", ["0.97", "1.0"], ids=["detected early", "ENOSPC"])
+@pytest.mark.parametrize(
+    "ratio", nightly_except(["0.97", "1.0"], "1.0"), ids=["detected early", "ENOSPC"]
+)
 def test_full_disk_rejects_pushes_serves_queries_and_recovers(
     small_disk, tmp_path, ratio
 ):

@@ -8,7 +8,8 @@ import pytest
 import requests
 import schemathesis
 from fakes.machine_speed import slowness
-from harness import Api, Server
+from fakes.nightly import nightly_except
+from harness import RESPONSE_S_MAX, Api, Server
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis.errors import Unsatisfiable
 from schemathesis.generation import GenerationMode
@@ -48,7 +49,8 @@ def operations_of(port):
     with Api(port) as api:
         description = api.request("GET", "/openapi.json").body
     schema = schemathesis.openapi.from_dict(json.loads(description))
-    schema.config.update(base_url=f"http://127.0.0.1:{port}")
+    url = f"http://127.0.0.1:{port}"
+    schema.config.update(base_url=url, request_timeout=RESPONSE_S_MAX)
     return [
         found.ok()
         for found in schema.get_all_operations()
@@ -56,7 +58,9 @@ def operations_of(port):
     ]
 
 
-@pytest.mark.parametrize("mode", list(GenerationMode))
+@pytest.mark.parametrize(
+    "mode", nightly_except(GenerationMode, GenerationMode.NEGATIVE)
+)
 def test_generated_requests_get_documented_statuses(server, mode, nightly):
     examples = EXAMPLES_NIGHTLY if nightly else EXAMPLES
     tested = set()

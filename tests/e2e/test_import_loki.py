@@ -55,6 +55,7 @@ def stored_entries(port, tenant, *, around_ns):
     )
 
 
+@pytest.mark.nightly
 def test_importing_an_s3_bucket_twice_stores_each_entry_once_for_all_tenants(
     server, tmp_path
 ):

@@ -8,6 +8,7 @@ import time
 
 import polars as pl
 import pytest
+from fakes.nightly import nightly_rows_after
 from fakes.waiting import until
 from harness import NS_PER_S, PUSH, Api, Server
 
@@ -107,7 +108,9 @@ def count(api, query, start=START_NS):
 
 @pytest.mark.parametrize(
     ("kind", "seed", "style"),
-    [*zip(KINDS, (1, 3, 2), ("logfmt", "nested", "nested"), strict=True)],
+    nightly_rows_after(
+        1, zip(KINDS, (1, 3, 2), ("logfmt", "nested", "nested"), strict=True)
+    ),
 )
 def test_cause_of_an_incident_ranks_first(api, kind, seed, style):
     scenario = scenario_of(kind, style=style, seed=seed, **SIZE)

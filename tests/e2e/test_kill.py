@@ -44,6 +44,7 @@ def test_store_killed_while_sealing_and_flushing_keeps_every_line():
     kill_rounds(BUSY, ROUNDS // 2, seed=2)
 
 
+@pytest.mark.nightly
 def test_store_with_workers_keeps_every_line_when_it_is_killed():
     kill_rounds(WORKERS, ROUNDS // 2, seed=3)
 

@@ -25,6 +25,7 @@ def run(*options):
     return done.returncode, {record["measured"]: record for record in records}
 
 
+@pytest.mark.nightly
 def test_tenant_with_one_agent_has_results_in_all_panels():
     status, records = run("--format", "otlp")
 
@@ -32,6 +33,7 @@ def test_tenant_with_one_agent_has_results_in_all_panels():
     assert len(records["panels"]["ms_by_panel"]) == 6
 
 
+@pytest.mark.nightly
 def test_tails_dashboards_and_scans_are_measured():
     status, records = run("--phases", "tails,dashboards,scans", "--tails", "2")
 
@@ -49,6 +51,7 @@ def test_calls_are_counted_for_each_operation():
     assert 0 < calls["push"] < min(calls["tailed_push"], calls["newest"])
 
 
+@pytest.mark.nightly
 def test_acknowledged_lines_that_were_not_stored_fail_the_run():
     """Blocked ingestion returns the status 260, which clients treat as a success."""
     blocked = "limits_config.block_ingestion_until=2100-01-01T00:00:00Z"

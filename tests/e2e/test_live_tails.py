@@ -148,6 +148,7 @@ def test_tail_beyond_the_concurrent_tail_limit_is_refused():
     )
 
 
+@pytest.mark.nightly
 def test_idle_tails_add_no_work_to_pushes(nightly):
     """A tail with matching lines still receives them while the idle tails are open."""
     count = 1_000 if nightly else 200
@@ -241,6 +242,7 @@ class TailCommand:
         return self._process.returncode, stderr
 
 
+@pytest.mark.nightly
 def test_tail_command_resumes_after_a_server_restart():
     """No line is missing or duplicated, however many were pushed meanwhile."""
     with Server() as server:

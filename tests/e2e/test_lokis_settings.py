@@ -48,6 +48,7 @@ def test_lines_outlive_a_container_that_has_only_the_volumes_of_loki(tmp_path, k
         assert count(server) == 3
 
 
+@pytest.mark.nightly
 def test_backup_has_block_files_that_lie_in_the_wals_folder_once(tmp_path):
     wal, copy = tmp_path / "wal", tmp_path / "copy"
     with Server({**LOKIS, "ingester.wal.dir": str(wal)}) as server:

@@ -101,6 +101,7 @@ def test_every_query_on_varied_logs_is_correct():
     assert names > {"word_in_any_case", "count_by_pattern", "max_of_irregular"}
 
 
+@pytest.mark.nightly
 def test_queries_generated_from_a_log_file_return_correct_results(tmp_path):
     workload, path = Workload(), tmp_path / "logs.jsonl.xz"
     rows = entries().select("stream", "timestamp_ns", "line", "trace_id").iter_rows()

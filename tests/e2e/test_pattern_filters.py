@@ -66,7 +66,7 @@ def assert_exact_filters(api, query=ALL):
     ("seed", "stages"),
     [
         (0, ""),
-        (1, ' != "ann" | decolorize'),
+        pytest.param(1, ' != "ann" | decolorize', marks=pytest.mark.nightly),
         (2, ' | json msg | line_format "{{.msg}}"'),
     ],
 )

@@ -110,6 +110,7 @@ def test_line_and_filter_counts_match_those_of_wc_and_grep(files):
         check(server, expected, start_ns, "killed")
 
 
+@pytest.mark.nightly
 def test_lines_survive_kill_before_any_flush(files):
     expected = {path: expected_counts(path) for path in files}
     start_ns = time.time_ns() - 10**9

@@ -149,6 +149,7 @@ def test_stalled_requests_time_out(sent, setting):
             assert "line 0 of 1" in tail.recv(timeout=60)
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("sent", [HALF_A_HEAD, HALF_A_BODY])
 def test_requests_sent_byte_by_byte_time_out(sent):
     """Steady progress does not extend the timeout, or a request could take hours."""
@@ -194,6 +195,7 @@ def large_metric_query(api):
     return {"query": query, "start": start_ns, "end": end_ns, "step": 1}
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("asked_for", [large_log_query, large_metric_query])
 def test_client_that_does_not_read_its_response_is_disconnected(asked_for):
     """Disconnecting frees the response's resources; other clients are not affected."""

@@ -11,6 +11,7 @@ import pytest
 from fakes.archives import extract
 from fakes.http_receiver import HttpReceiver
 from fakes.moved_clock import MovedClock
+from fakes.nightly import nightly_except
 from fakes.rigs.pack_files import opened
 from fakes.waiting import until
 from harness import Api, Server
@@ -44,7 +45,9 @@ RELEASES = "a370f99", "f25f94c5", "c6be589c", "6369808a", "fefeb418", "7a67cee7"
 
 
 def since(release):
-    return pytest.mark.parametrize("release", RELEASES[RELEASES.index(release) :])
+    """Test the last release, and with --nightly all from this one on."""
+    releases = RELEASES[RELEASES.index(release) :]
+    return pytest.mark.parametrize("release", nightly_except(releases, RELEASES[-1]))
 
 
 @pytest.fixture(params=RELEASES)
@@ -94,9 +97,24 @@ def check_patterns(server):
     assert counted == sum(len(each["values"]) for each in streams) > 0
 
 
-def test_lines_and_delete_requests_are_the_same_before_and_after_compaction(
-    stored, release
-):
+def test_lines_and_delete_requests_are_the_same(stored, release):
+    recorded = json.loads((stored / "recorded.json").read_text(encoding="utf-8"))
+    with Server(settings_of(stored, 1), directory=stored) as server:
+        server.prefix = MovedClock(stored, WRITTEN_NS + 60 * NS_PER_S).prefix
+        server.start()
+
+        assert responses_of(server) == recorded_responses(recorded)
+        check_patterns(server)
+        assert delete_requests(server, "shop") == recorded["deletes"]["shop"]
+        # Release a370f99 enforced size limits through delete requests. Such a request
+        # is ignored, because it would hide later pushes. The day that it covers stays
+        # hidden as long as the size limit is exceeded.
+        assert len(recorded["deletes"]["sized"]) == (release == "a370f99")
+        assert delete_requests(server, "sized") == []
+
+
+@since("a370f99")
+def test_lines_are_the_same_after_compaction(stored):
     recorded = json.loads((stored / "recorded.json").read_text(encoding="utf-8"))
     old_packs = list(stored.glob("data/chunks/shop/packs/*/*"))
     clock = MovedClock(stored, WRITTEN_NS + 60 * NS_PER_S)
@@ -106,13 +124,6 @@ def test_lines_and_delete_requests_are_the_same_before_and_after_compaction(
         with server:
             server.start()
             assert responses_of(server) == recorded_responses(recorded)
-            check_patterns(server)
-            assert delete_requests(server, "shop") == recorded["deletes"]["shop"]
-            # Release a370f99 enforced size limits through delete requests. Such a
-            # request is ignored, because it would hide later pushes. The day that it
-            # covers stays hidden as long as the size limit is exceeded.
-            assert len(recorded["deletes"]["sized"]) == (release == "a370f99")
-            assert delete_requests(server, "sized") == []
 
             # A client's retry; the lines that were deleted since are refused.
             push(server, "shop", START_NS + 9 * HOUR_NS, 100, status=400)
@@ -138,6 +149,7 @@ def test_lines_and_delete_requests_are_the_same_before_and_after_compaction(
     assert [pack for pack in old_packs if pack.exists()] == []
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("release", ["fefeb418"])
 def test_upgrade_gives_merged_packs_shapes_and_keeps_the_responses(stored):
     recorded = json.loads((stored / "recorded.json").read_text(encoding="utf-8"))
@@ -159,6 +171,7 @@ def test_upgrade_gives_merged_packs_shapes_and_keeps_the_responses(stored):
     assert [bool(each) for each in printed] == [True, False]
 
 
+@since("a370f99")
 def test_rules_and_alerts_are_restored_and_queued_samples_are_sent(stored):
     recorded = json.loads((stored / "recorded.json").read_text(encoding="utf-8"))
     samples = min(stored.glob("data/ruler-wal/shop/main/*.samples")).read_bytes()
@@ -222,7 +235,7 @@ def test_feeder_and_lake_resume_from_their_stored_state(stored):
 
 
 @since("6369808a")
-@pytest.mark.parametrize("is_updated", [False, True])
+@pytest.mark.parametrize("is_updated", nightly_except([False, True], True))
 def test_backup_is_restored_as_it_is_and_after_an_update(stored, is_updated):
     recorded = json.loads((stored / "recorded.json").read_text(encoding="utf-8"))
     with Server(settings_of(stored, 1), directory=stored) as server:

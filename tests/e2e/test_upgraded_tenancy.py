@@ -55,7 +55,7 @@ def write_with_release(server, released, names):
     [
         # Only a store that ignored the header gets a mode that depends on its clients.
         (mode, clients)
-        if mode == "ignored" or clients == "one name"
+        if mode == "ignored" and clients != "no name"
         else pytest.param(mode, clients, marks=pytest.mark.nightly)
         for mode in MODES
         for clients in CLIENTS
@@ -90,6 +90,7 @@ def test_clients_read_what_they_read_before_and_what_they_push(released, mode, c
             assert {name: read(server, name) for name in names[::-1]} == expected
 
 
+@pytest.mark.nightly
 def test_workers_of_a_shared_store_agree_on_its_one_name(released):
     with Server() as server:
         lines = write_with_release(server, released, ["1"])["1"]

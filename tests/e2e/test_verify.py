@@ -7,6 +7,7 @@ import sys
 import time
 
 import pytest
+from fakes.nightly import nightly_except
 from harness import Api, Server
 
 from loki_py.backup.command import UNFINISHED
@@ -33,6 +34,7 @@ def push(server, *lines):
             api.push([({"app": "a"}, [(time.time_ns(), line)])])
 
 
+@pytest.mark.nightly
 def test_lines_that_expired_by_mistake_are_restored_and_verified(tmp_path):
     now_ns, backup = time.time_ns(), tmp_path / "backup"
     count = 'sum(count_over_time({app="a"}[20d]))'
@@ -116,7 +118,7 @@ def test_verify_fails_on_a_directory_without_a_store(tmp_path):
     assert "there is no store in" in found.stderr
 
 
-@pytest.mark.parametrize("has_objects", [False, True])
+@pytest.mark.parametrize("has_objects", nightly_except([False, True], True))
 @pytest.mark.parametrize(
     "command", [["verify"], ["index", "rebuild"], ["sql", "select 1"]]
 )

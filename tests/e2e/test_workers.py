@@ -215,6 +215,7 @@ def test_divided_scans_and_flushes_give_the_results_of_one_process(server):
         compare(step=20)
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("hot_tier_size", ["1GB", "0B"])
 def test_rows_that_shapes_decide_are_divided_and_cached(hot_tier_size):
     def line_of(n):
@@ -248,6 +249,7 @@ def test_rows_that_shapes_decide_are_divided_and_cached(hot_tier_size):
     assert wider["summary"]["shards"] == 0
 
 
+@pytest.mark.nightly
 def test_block_file_that_workers_cannot_open_is_flushed_by_the_main_process():
     with Server(TWO | {"ingester.head_max_age": "100ms"}) as server:
         server.start()
@@ -268,6 +270,7 @@ def test_block_file_that_workers_cannot_open_is_flushed_by_the_main_process():
         until(lambda: not any(map(is_alive, pids)))
 
 
+@pytest.mark.nightly
 def test_heads_of_more_tenants_than_descriptors_are_read_and_then_freed():
     limit = "import resource; resource.setrlimit(resource.RLIMIT_NOFILE, (100, 100))"
     line = "x" * 150_000
@@ -325,6 +328,7 @@ def test_killed_workers_lose_no_acknowledged_line(server):
         )
 
 
+@pytest.mark.nightly
 def test_connection_that_a_killed_worker_had_not_taken_goes_to_another(server):
     [frozen, _] = workers_of(server.pid)
     freeze(frozen)
@@ -364,6 +368,7 @@ def test_workers_have_no_address_and_are_killed_first_if_memory_is_short(server)
         assert Path(f"/proc/{pid}/oom_score_adj").read_text() == "1000\n"
 
 
+@pytest.mark.nightly
 def test_stop_waits_for_the_requests_of_every_worker_until_a_second_signal():
     body = json.dumps(push_body([({"app": "a"}, [(START_NS, "late")])])).encode()
     head = f"POST {PUSH} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n"
@@ -398,6 +403,7 @@ def test_store_ends_if_its_workers_cannot_start():
         assert "exit status 1" in server.log.read_text()
 
 
+@pytest.mark.nightly
 def test_workers_follow_reloads_and_start_while_the_files_are_broken(tmp_path):
     authority, tokens, limits = Authority(tmp_path), tmp_path / "t", tmp_path / "l"
     certificate, key = authority.issue("server")

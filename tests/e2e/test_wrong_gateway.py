@@ -89,6 +89,7 @@ def test_flushes_and_queries_fail_until_the_bucket_answers_itself(server, gatewa
         until(lambda: not problems_of(api))
 
 
+@pytest.mark.nightly
 def test_verify_and_the_status_name_a_lost_flush_that_is_uploaded_again(server, minio):
     def verify(*more):
         options = [f"--set={key}={value}" for key, value in server.settings.items()]
@@ -135,6 +136,7 @@ def test_feeder_keeps_an_event_while_its_source_has_no_route(server, minio, gate
         assert api.request("POST", WEBHOOK, body=event.encode()).status < 300
 
 
+@pytest.mark.nightly
 def test_class_with_a_minimum_duration_applies_only_to_the_last_merge(server, gateway):
     in_class = []
 

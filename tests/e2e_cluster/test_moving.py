@@ -55,6 +55,7 @@ def refusal_of(server, settings):
     return str(failure.value)
 
 
+@pytest.mark.nightly
 def test_store_grows_to_a_bucket_and_to_a_cluster(minio, tmp_path):
     pushed, bucket = [], minio.new_bucket()
     in_bucket = minio.settings(bucket)

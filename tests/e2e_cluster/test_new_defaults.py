@@ -104,6 +104,7 @@ def is_refused(node):
     return False
 
 
+@pytest.mark.nightly
 def test_with_tokens_only_members_are_served_once_all_are_upgraded(tmp_path, released):
     with Cluster(tmp_path, **TOKENS) as cluster:
         nodes, lines = start(cluster, released, "a", "b", "c"), []
@@ -120,6 +121,7 @@ def test_with_tokens_only_members_are_served_once_all_are_upgraded(tmp_path, rel
         assert read(nodes[1]) == [*lines, "last"]
 
 
+@pytest.mark.nightly
 def test_tokens_can_be_turned_on_for_a_reader_before_any_ingester(tmp_path):
     with Cluster(tmp_path, **{FACTOR: "1"}) as cluster:
         [writer] = cluster.add("writer", target="write")
@@ -135,6 +137,7 @@ def test_tokens_can_be_turned_on_for_a_reader_before_any_ingester(tmp_path):
         until(lambda: read(reader) == ["line"])
 
 
+@pytest.mark.nightly
 def test_one_confirmation_ends_the_hold_of_every_compactor(tmp_path):
     period = "limits_config.retention_period"
 

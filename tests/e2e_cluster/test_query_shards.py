@@ -132,6 +132,7 @@ def test_shards_of_a_lost_querier_are_evaluated_by_the_one_that_got_the_query(
     assert shards < 2
 
 
+@pytest.mark.nightly
 def test_index_rebuild_runs_only_when_no_writer_is_running(cluster, span):
     """While writers are running, the command fails and names them."""
     querier = cluster.nodes["querier-0"]

@@ -4,12 +4,14 @@ import shutil
 import time
 from pathlib import Path
 
+import pytest
 from e2e_cluster.harness import Cluster
 from fakes.waiting import until
 
 MANUAL = Path(__file__).parents[2] / "docs/operate/backup.md"
 
 
+@pytest.mark.nightly
 def test_cluster_runs_on_the_backup_of_its_lost_object_store(tmp_path):
     start_ns, objects, copy = time.time_ns(), tmp_path / "chunks", tmp_path / "copy"
     pairs = [(start_ns + n, text) for n, text in enumerate(("copied", "hot", "new"))]

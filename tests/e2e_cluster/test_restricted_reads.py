@@ -6,6 +6,7 @@ import httpx
 import pytest
 from e2e_cluster.harness import Cluster
 from e2e_cluster.restricted_reads import API, TENANTS, Scenario, Store, tokens
+from fakes.waiting import WAIT_S_MAX
 
 from bench.support.server import Server
 from launcher.ports import free_port
@@ -48,27 +49,29 @@ def stats_of(server, scenario):
     request = {"params": params | {"step": 60}, "timeout": 60}
     headers = ROOT | {"X-Scope-OrgID": "large"}
     return [
-        httpx.get(f"{server.url}{API}/query_range", headers=headers, **request).json()[
-            "data"
-        ]["stats"]
+        httpx.get(
+            f"{server.url}{API}/query_range",
+            headers=headers,
+            **request,
+            timeout=WAIT_S_MAX,
+        ).json()["data"]["stats"]
         for _ in range(2)
     ]
 
 
 def calls_of(nodes, method):
-    texts = (httpx.get(f"{each.url}/metrics", headers=ROOT).text for each in nodes)
+    texts = (
+        httpx.get(f"{each.url}/metrics", headers=ROOT, timeout=WAIT_S_MAX).text
+        for each in nodes
+    )
     name = f'loki_py_grpc_calls_total{{method="{method}"}}'
     lines = (line for text in texts for line in text.splitlines())
     return sum(float(line.split()[-1]) for line in lines if line.startswith(name))
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(
-    ("seed", "workers"),
-    [
-        pytest.param(1, 0, marks=pytest.mark.nightly),
-        (2, 2),
-        *(pytest.param(n, n % 3, marks=pytest.mark.nightly) for n in range(3, 8)),
-    ],
+    ("seed", "workers"), [(1, 0), *((n, n % 3) for n in range(2, 8))]
 )
 def test_every_route_in_heads_blocks_packs_and_replicas(tmp_path, seed, workers):
     pooled = {"server.workers": str(workers)}

@@ -121,6 +121,7 @@ def test_tenant_row_counts_each_line_and_stream_once(nodes):
     assert 'loki_py_accepted_bytes_total{tenant="shop"} 336.0' in metrics
 
 
+@pytest.mark.nightly
 def test_compact_merges_the_tenants_of_all_compactors(nodes):
     tenants = {f"team-{n}" for n in range(12)}
     for tenant in tenants:

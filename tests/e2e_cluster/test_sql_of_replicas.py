@@ -64,7 +64,8 @@ def compare(rng, nodes):
                 }
 
 
-@pytest.mark.parametrize("seed", [1, pytest.param(2, marks=pytest.mark.nightly)])
+@pytest.mark.nightly
+@pytest.mark.parametrize("seed", [1, 2])
 def test_sql_has_the_lines_of_logql(tmp_path, seed):
     rng, now_ns = random.Random(seed), time.time_ns()
     with Cluster(tmp_path, **settings()) as cluster:

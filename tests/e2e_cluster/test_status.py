@@ -45,6 +45,7 @@ def test_any_member_names_the_ruler_with_an_invalid_rule_file(tmp_path):
     assert (problem["members"], "shop.yaml" in problem["message"]) == (["ruler"], True)
 
 
+@pytest.mark.nightly
 def test_reader_reports_the_problems_and_refusals_of_processes_without_a_port(tmp_path):
     overrides = tmp_path / "overrides.yaml"
     overrides.touch()

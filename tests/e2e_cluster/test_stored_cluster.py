@@ -3,9 +3,15 @@
 import pytest
 from e2e_cluster.harness import Cluster
 from e2e_cluster.stored_cluster import LINES, START_NS, restore
+from fakes.nightly import nightly_except
 
 
-@pytest.mark.parametrize("release", ["c6be589c", "6369808a", "fefeb418", "7a67cee7"])
+@pytest.mark.parametrize(
+    "release",
+    nightly_except(
+        ["c6be589c", "6369808a", "fefeb418", "7a67cee7"], "c6be589c", "7a67cee7"
+    ),
+)
 def test_members_keep_their_disks_their_lines_and_the_running_repair(tmp_path, release):
     with Cluster(tmp_path) as cluster:
         nodes = restore(release, cluster)

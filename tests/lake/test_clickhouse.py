@@ -26,6 +26,7 @@ from fakes.lakes import (
     expected_counts,
     settings_of,
 )
+from fakes.nightly import nightly_except
 
 from bench.support.server import Server
 from launcher.ports import free_port
@@ -143,7 +144,7 @@ class LosingClient:
         return getattr(self._client, name)
 
 
-@pytest.mark.parametrize("has_ttl", [False, True])
+@pytest.mark.parametrize("has_ttl", nightly_except([False, True], False))
 async def test_copy_is_complete_or_fails_whichever_request_is_lost(tmp_path, has_ttl):
     world, states = LakeWorld(tmp_path), []
     for hours in ((-72, 11), (10, 13)):
@@ -180,6 +181,7 @@ async def test_copy_is_complete_or_fails_whichever_request_is_lost(tmp_path, has
     assert failures > 10
 
 
+@pytest.mark.nightly
 def test_target_that_is_down_is_reported_and_blocks_no_other(tmp_path):
     down, up = f"http://user:hush@127.0.0.1:{free_port()}/logs", f"chdb://{tmp_path}/a"
     entries = list(entries_of())

@@ -266,6 +266,7 @@ async def test_closing_the_connection_fails_calls_that_are_still_connecting(
     assert [type(error) for error in errors] == [KvUnavailable] * 3
 
 
+@pytest.mark.nightly
 async def test_ring_keeps_working_while_etcd_is_frozen(cluster, etcd):
     watcher = await cluster.watcher()
     a = await cluster.instance("a")

@@ -16,6 +16,8 @@ from simulation.steps import KINDS, check_step
 
 SCRIPT = Path(__file__).parents[2] / "scripts" / "simulate"
 HISTORIES = sorted((Path(__file__).parent / "histories").glob("*.txt"))
+SHORT_LINES = 30
+"""Longer histories are replayed only with --nightly."""
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_800)]
 
@@ -64,10 +66,13 @@ def test_new_seeds_find_no_failure_and_cover_every_step_and_fault():
     assert (summary["failures"], text, summary["unreached"]) == (0, "", []), text
 
 
-def test_saved_regression_histories_replay_without_failure():
-    status, text, summary = simulate("--replay", *HISTORIES, "--shrink-seconds", 0)
+def test_saved_regression_histories_replay_without_failure(nightly):
+    short = [path for path in HISTORIES if path.read_text().count("\n") <= SHORT_LINES]
+    paths = HISTORIES if nightly else short
 
-    assert (status, text, summary["seeds"]) == (0, "", len(HISTORIES))
+    status, text, summary = simulate("--replay", *paths, "--shrink-seconds", 0)
+
+    assert (status, text, summary["seeds"]) == (0, "", len(paths))
 
 
 @pytest.mark.nightly
@@ -94,6 +99,7 @@ def test_replaying_a_printed_history_gives_the_same_digest_as_its_seed(tmp_path)
     assert summaries[0]["digest"] == summaries[1]["digest"]
 
 
+@pytest.mark.nightly
 def test_failure_is_shrunk_to_a_history_that_fails_only_with_the_defect(tmp_path):
     defect = "--defect", "no-wal-fsync"
     lines = ["setup seed=1", "set ingester.block_size=2KB"]
@@ -165,6 +171,7 @@ def test_simulation_docs_list_every_step_and_defect_and_have_a_valid_example():
     assert len(parse_history(example, check_step).steps) == 4
 
 
+@pytest.mark.nightly
 def test_traffic_of_a_cluster_follows_the_model_of_the_sizing_guide():
     status, text, queries = simulate("--traffic", 6)
 

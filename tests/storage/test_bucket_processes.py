@@ -161,6 +161,7 @@ def test_results_are_the_same_with_caches(bucket, memcached):
         assert hits > 0
 
 
+@pytest.mark.nightly
 def test_processes_share_results_in_memcached(bucket, memcached):
     """A second process reuses the results that the first computed from packs."""
     config, *_ = bucket
@@ -182,6 +183,7 @@ def test_processes_share_results_in_memcached(bucket, memcached):
     assert second["entriesFound"] == first["entriesStored"]
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("fault", ["kill", "pause"])
 def test_results_are_the_same_when_memcached_dies_or_freezes(bucket, memcached, fault):
     config, reference, _ = bucket

@@ -389,6 +389,7 @@ def test_admin_view_begins_with_problems_as_text_and_draws_the_ring(open_page, s
         page.unroute("**/status")
 
 
+@pytest.mark.nightly
 def test_empty_result_leads_to_refusals_where_streams_can_be_released(browser):
     with Server({"limits_config.max_global_streams_per_user": "1"}) as server:
         server.start()
@@ -518,6 +519,7 @@ def test_tail_resumes_without_a_gap_after_a_store_restart(open_page, store):
     )
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("late_s", [0, 45])
 def test_quiet_tail_shows_all_lines_that_arrived_during_a_restart(
     open_page, store, late_s

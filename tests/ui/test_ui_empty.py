@@ -4,6 +4,7 @@ import json
 import time
 
 import pytest
+from fakes.nightly import nightly_rows_after
 from playwright.sync_api import expect
 from ui.conftest import push, query_in, search, violations
 
@@ -72,7 +73,9 @@ def store():
         yield server
 
 
-@pytest.mark.parametrize(("typed", "reason", "link", "corrected"), MISTAKES)
+@pytest.mark.parametrize(
+    ("typed", "reason", "link", "corrected"), nightly_rows_after(3, MISTAKES)
+)
 def test_one_click_leads_from_a_mistake_to_lines(
     open_page, typed, reason, link, corrected
 ):

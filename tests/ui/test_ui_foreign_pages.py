@@ -4,6 +4,7 @@ import time
 
 import pytest
 from e2e.harness import Api, Server
+from fakes.nightly import nightly_except
 from ui.conftest import launched
 
 FOREIGN, OWN = "shop.example.com", "logs.example.com"
@@ -24,7 +25,9 @@ def browser():
         yield browser
 
 
-@pytest.fixture(scope="module", params=["127.0.0.1", "0.0.0.0"])
+@pytest.fixture(
+    scope="module", params=nightly_except(["127.0.0.1", "0.0.0.0"], "127.0.0.1")
+)
 def server(request):
     with Server({"server.http_listen_address": request.param}) as server:
         server.settings["server.http_allowed_origins"] = f"[http://{OWN}:{server.port}]"

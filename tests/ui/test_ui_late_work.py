@@ -29,6 +29,7 @@ def deliver(page, route):
     )
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("module", "state"),
     [

@@ -3,6 +3,7 @@
 import contextlib
 import time
 
+import pytest
 from playwright.sync_api import expect
 from ui.conftest import Reader, hold, push, violations
 
@@ -55,6 +56,7 @@ def test_default_tenant_opens_at_once_and_unflushed_tenants_are_offered(browser)
         expect(page.locator("#tenant")).to_have_text("tenant 日本 ▾")
 
 
+@pytest.mark.nightly
 def test_question_for_the_tenant_says_what_to_enter_and_shows_no_errors(browser):
     with (
         Server({"auth_enabled": "true"}) as server,

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from fakes.entry_batches import batch_of
 from fakes.ingesters import group_of
+from fakes.nightly import nightly_except
 
 from loki_py.ingester.wal.log import Log, LogSettings
 from loki_py.ingester.wal.records import record_of
@@ -42,7 +43,7 @@ async def write_until_killed(folder):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("acked_min", [1, 10, 100, 500, 1000])
+@pytest.mark.parametrize("acked_min", nightly_except([1, 10, 100, 500, 1000], 10, 1000))
 def test_acknowledged_lines_survive_a_kill_once_each(tmp_path, acked_min):
     acked = []
     for _ in range(2):  # the second process begins where the first was killed
