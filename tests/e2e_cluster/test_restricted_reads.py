@@ -46,15 +46,10 @@ def stats_of(server, scenario):
     """Return the statistics of an unrestricted query, repeated to use the cache."""
     query = 'sum(count_over_time({app=~".+"} |= "status=404" [1m]))'
     params = {"query": query, "start": scenario.start_s, "end": scenario.end_s}
-    request = {"params": params | {"step": 60}, "timeout": 60}
-    headers = ROOT | {"X-Scope-OrgID": "large"}
+    url, headers = f"{server.url}{API}/query_range", ROOT | {"X-Scope-OrgID": "large"}
+    request = {"params": params | {"step": 60}, "timeout": WAIT_S_MAX}
     return [
-        httpx.get(
-            f"{server.url}{API}/query_range",
-            headers=headers,
-            **request,
-            timeout=WAIT_S_MAX,
-        ).json()["data"]["stats"]
+        httpx.get(url, headers=headers, **request).json()["data"]["stats"]
         for _ in range(2)
     ]
 
