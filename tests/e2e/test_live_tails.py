@@ -173,6 +173,8 @@ def test_paused_reader_is_notified_of_dropped_entries(server, api):
     before = api.metric("loki_querier_tail_dropped_entries_total")
     pushed = []
     with tail_of(server, '{app="paused"}', start=time.time_ns()) as tail:
+        # Otherwise Linux may grow the buffer to 32 MiB, and then no line is dropped.
+        tail.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 256 << 10)
         # Until its first frame, a tail may still take new lines for stored ones.
         assert push_lines(api, ["first"], app="paused") == read_lines(tail, 1)[0]
         # The client stops reading the socket once its own buffers are full.
