@@ -1,13 +1,12 @@
 """`/openapi.json` and `/docs`: the API documentation, which works offline."""
 
 import asyncio
-import re
 from base64 import b64encode
 from hashlib import sha256
+from html import escape
 from importlib.resources import files
 
 from fastapi import APIRouter
-from fastapi.openapi.docs import get_swagger_ui_html
 from starlette.responses import HTMLResponse, Response
 
 from loki_py.api.http.path_prefix import prefix_of
@@ -16,7 +15,7 @@ from loki_py.api.http.responses import EncodedResponse, json_response, not_found
 from loki_py.api.route import LokiRoute
 
 ASSETS = "fastapi_swagger.resources"
-"""The package that bundles Swagger UI; by default FastAPI loads it from a CDN."""
+"""The package that bundles Swagger UI; FastAPI's own page loads it from a CDN."""
 
 FILES = {
     "swagger-ui-bundle.js": "text/javascript",
@@ -25,7 +24,27 @@ FILES = {
 }
 """The files that Swagger UI needs, with their content types."""
 
-_SCRIPT = re.compile("<script>(.*?)</script>", re.DOTALL)
+_PAGE = """<!DOCTYPE html>
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<title>{title}</title>
+<link rel="stylesheet" href="docs/swagger-ui.css">
+<link rel="icon" href="docs/favicon-32x32.png">
+<div id="swagger-ui"></div>
+<script src="docs/swagger-ui-bundle.js"></script>
+<script>{script}</script>
+"""
+_SCRIPT = """SwaggerUIBundle({
+    url: "openapi.json",
+    dom_id: "#swagger-ui",
+    deepLinking: true,
+    showExtensions: true,
+    showCommonExtensions: true,
+})"""
+_SCRIPT_DIGEST = b64encode(sha256(_SCRIPT.encode()).digest()).decode()
+_POLICY = (
+    f"default-src 'none'; script-src 'self' 'sha256-{_SCRIPT_DIGEST}';"
+    " connect-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self' data:"
+)
 
 router = APIRouter(route_class=LokiRoute)
 
@@ -42,20 +61,11 @@ async def openapi(request: LokiRequest) -> EncodedResponse:
 @router.get("/docs", response_class=HTMLResponse)
 async def page(request: LokiRequest) -> HTMLResponse:
     """The documentation of this API as a web page."""
-    response = get_swagger_ui_html(
-        openapi_url="openapi.json",
-        title=f"{request.app.title} {request.app.version}",
-        swagger_js_url="docs/swagger-ui-bundle.js",
-        swagger_css_url="docs/swagger-ui.css",
-        swagger_favicon_url="docs/favicon-32x32.png",
+    title = escape(f"{request.app.title} {request.app.version}")
+    return HTMLResponse(
+        _PAGE.format(title=title, script=_SCRIPT),
+        headers={"content-security-policy": _POLICY},
     )
-    [script] = _SCRIPT.findall(bytes(response.body).decode())
-    digest = b64encode(sha256(script.encode()).digest()).decode()
-    response.headers["content-security-policy"] = (
-        f"default-src 'none'; script-src 'self' 'sha256-{digest}'; connect-src 'self';"
-        " style-src 'self' 'unsafe-inline'; img-src 'self' data:"
-    )
-    return response
 
 
 @router.get("/docs/{name}", include_in_schema=False)
