@@ -148,9 +148,6 @@ class HttpProtocol(HttpToolsProtocol):
         if len(address) > PARSED_BYTES_MAX:
             self.scope["query_string"] = address.partition(b"?")[2]
             self.url = address
-        # The parser appends trailers to `self.headers`. Start a new list, so that they
-        # do not become unchecked headers of the request.
-        self.headers = []
 
     def on_body(self, body: bytes) -> None:
         """Buffer a part of the body."""
