@@ -107,8 +107,7 @@ class Audit:
     def forget(self, keys: Collection[str]) -> None:
         """Record that objects are gone on purpose."""
         if new := set(keys) - self.records.removed.keys():
-            self.ledger.remove(self.tenant, new)
-            self.records = self.ledger.read(self.tenant)
+            self.records = self.ledger.remove_from(self.tenant, self.records, new)
 
     def unlisted(self, catalog: Catalog) -> dict[str, Span]:
         """Return the packs that should be in the catalog's listing, and are not."""

@@ -144,7 +144,22 @@ class Ledger:
 
     def remove(self, tenant: str, keys: Collection[str]) -> None:
         """Stop expecting objects."""
-        self._write(tenant, _Page(removed=dict.fromkeys(keys, self.clock.now_ns())))
+        self.remove_from(tenant, Records(), keys)
+
+    def remove_from(
+        self, tenant: str, records: Records, keys: Collection[str]
+    ) -> Records:
+        """Stop expecting objects; return the records with the new page added.
+
+        No page is read. Each removal adds one, so reading them after each of 600
+        removals would take 180,000 requests.
+        """
+        removed = dict.fromkeys(keys, self.clock.now_ns())
+        written = self._write(tenant, _Page(removed=removed))
+        expected = {k: span for k, span in records.expected.items() if k not in removed}
+        return Records(
+            expected, records.removed | removed, records.pages.union(written)
+        )
 
     def take_back(self, tenant: str, records: Records, keys: Iterable[str]) -> Records:
         """Revoke the removal of objects that are there again, as from a backup."""

@@ -195,3 +195,32 @@ async def test_pack_from_a_backup_is_missed_like_any_other(
         outside.delete(key)
 
     assert await losses_of(world) == ["t/2023-11-13"]
+
+
+async def test_ledger_reads_grow_no_faster_than_the_finished_merges(
+    tmp_path, monkeypatch
+):
+    world, days = audited(tmp_path), 30
+    for day, hour in itertools.product(range(days), (0, 1)):
+        world.flush(hour - 24 * day)
+    read, get = [], world.store.get
+    monkeypatch.setattr(world.store, "get", lambda key: read.append(key) or get(key))
+
+    await world.settle()
+
+    assert len(world.objects("packs")) == days
+    assert 0 < sum(key.startswith("@ledger/") for key in read) <= 2 * days
+    assert await losses_of(world) == []
+
+
+async def test_fold_after_a_removal_keeps_the_page_of_another_process(world):
+    ledger, records = world.ledger, world.ledger.read("t")
+    [(pack, span)] = records.expected.items()
+    other = pack.replace("2023-11-14", "2023-11-15")
+    ledger.keep("t", {other: span})
+
+    ledger.fold("t", ledger.remove_from("t", records, [pack]))
+
+    after = ledger.read("t")
+    assert (after.expected, len(after.pages)) == ({other: span}, 2)
+    assert pack in after.removed
