@@ -17,12 +17,11 @@ from loki_py.compaction.holds import FAR_NS
 
 TEMPORARY = ("flush", "compactor", "chunks/.unfinished")
 
-ROUND_HOURS, ROUND_S, ROUNDS_MAX = 13, 6.0, 160
+ROUND_HOURS, ROUND_S, ROUNDS_MAX = 13, 6.0, 80
 """The time allowed for background work, in at most `ROUNDS_MAX` rounds.
 
 Each round skips `ROUND_HOURS` hours, then lets the servers run for `ROUND_S` seconds.
-Tiny merge jobs can divide a day into hundreds of windows. A round runs or finishes 10
-to 40 merges, and seed 104026 needs about 100 rounds.
+Tiny merge jobs can divide a day into hundreds of windows, and a round merges about 20.
 """
 
 
